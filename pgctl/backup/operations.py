@@ -55,8 +55,6 @@ class ArchiveCheck(NamedTuple):
     backup: Annotated[Backup, Form(partial(json_codec.read_stored, Backup), write_backup)] | None = None
     segments: int | None = None
     backup_verified: bool | None = None
-    backups: object = None
-    """An agent that is too old for dry runs answers with this list instead."""
 
 
 class UsedArchive(NamedTuple):
@@ -77,6 +75,7 @@ class RunRequested(NamedTuple):
 
     runs: int
     which: Ordinal = Ordinal.FIRST
+    """The command line of the last release compares this with its request."""
 
 
 class RepositoryRequest(NamedTuple):
@@ -99,6 +98,7 @@ class RepositoryListing(NamedTuple):
     state: Annotated[RepositoryState, Form(backup_document.read_repository)]
     backups: tuple[Run, ...] = ()
     which: Ordinal = Ordinal.FIRST
+    """The command line of the last release compares this with its request."""
 
 
 def _read_listing(body: Document) -> RepositoryListing:
@@ -143,16 +143,7 @@ CHECK_ARCHIVE = Operation(
 LIST_FOR_TARGET = Operation(
     "POST", "/backups", Level.OPERATE, Target, _BACKUP_LIST, within=65, verb={"to": ANY_VALUE}, is_question=True
 )
-LIST_LINKS = Operation(
-    "POST",
-    "/backups",
-    Level.OPERATE,
-    NO_BODY,
-    bodies.form_requiring("active", Links),
-    within=65,
-    verb={"links": True},
-    is_question=True,
-)
+LIST_LINKS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, Links, within=65, verb={"links": True}, is_question=True)
 NAME_ARCHIVE = Operation(
     "POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True}, is_question=True
 )

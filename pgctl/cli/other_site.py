@@ -58,7 +58,7 @@ class Remote(Protocol):
         """Refuses an unsafe promotion, and otherwise returns what is known."""
 
     def promote(self, context: CommandContext, cluster: Cluster, accepted: RemoteCheck) -> bool:
-        """Has the leader check again, and begin the promotion. Returns False if its agent is too old for that."""
+        """Has the leader check again, and begin the promotion. Returns False if it runs Patroni."""
 
     def finish(self, context: CommandContext, cluster: Cluster) -> None:
         """After the promotion, gives the agents' superuser its password if the data came from a plain server."""

@@ -30,8 +30,6 @@ _HEAD_START = 0.3
 """Seconds after which the next agent is asked too. A host that is down costs no more than that."""
 _ROUND_TIMEOUT = 4.0
 """Seconds after which agents that have failed are asked again, although another one may still answer."""
-_NEWER_AGENT_TIMEOUT = Seconds(2.0)
-"""This limits the search for an agent of a newer release, if the first one to answer does not relay all keys."""
 _POLL_INTERVAL = 0.3
 _NEW_FILE_HINT = "Get a new file on a member: `pgctl access new NAME`."
 
@@ -49,13 +47,11 @@ class RelayedStore(Store):
         self._client = client
         self._last_snapshot: Snapshot | None = None
         self._alarms: tuple[Alarm, ...] = ()
-        self._found_no_newer_agent = False
 
     def _read(self, budget: Seconds, path: str = schema.DCS) -> RelayedReading:
         """Returns the first reading that an agent sends. Raises StoreUnreachable, and ConfigError for an unusable file.
 
-        The agents are asked in rounds until the budget is spent. The agent that answers is asked first the next time. An
-        agent of an earlier release leaves out the key `drains`, so the reading of a newer agent is preferred to its own.
+        The agents are asked in rounds until the budget is spent. The agent that answers is asked first the next time.
         """
         failures: dict[str, CallResult] = {}
         for remaining_s in retry.attempts(budget, self._clock):
@@ -64,9 +60,7 @@ class RelayedStore(Store):
                 reading = _parse_reading(answer)
                 if reading is not None:
                     self._move_to_front(url)
-                    if reading.has_drains:
-                        return reading
-                    return self._read_from_newer_agent(reading.scope, path) or reading
+                    return reading
                 # The last attempt may be so short that it times out. That must not replace a more telling failure.
                 if answer.response is not None or url not in failures:
                     failures[url] = answer
@@ -77,18 +71,6 @@ class RelayedStore(Store):
 
     def _move_to_front(self, url: str) -> None:
         self._agent_urls = [url, *(other for other in self._agent_urls if other != url)]
-
-    def _read_from_newer_agent(self, scope: str, path: str) -> RelayedReading | None:
-        """Returns the reading of an agent that also relays the key `drains`. A search that finds none is not repeated."""
-        if self._found_no_newer_agent:
-            return None
-        for answer in self._ask_agents(_NEWER_AGENT_TIMEOUT, path):
-            reading = _parse_reading(answer)
-            if reading is not None and reading.has_drains and reading.scope == scope:
-                self._move_to_front(answer.call.api_url)
-                return reading
-        self._found_no_newer_agent = True
-        return None
 
     def _ask_agents(self, budget: Seconds, path: str) -> Iterator[CallResult]:
         """Yields the result of each agent as it comes. The next agent is asked once one has failed, or is slow."""

@@ -186,7 +186,7 @@ def _build_agent(reader: Reader, choose_run_dir: Callable[[str, str], str], data
     tags_section = reader.section("tags")
     _warn_of_wrong_tags(reader, tags_section)
     for key, reason in postgresql_section.unreadable_values(reader.section("postgresql")):
-        reader.report(f"postgresql.{key}", reason, error=False)  # no error: earlier releases accepted such a file
+        reader.report(f"postgresql.{key}", reason, error=False)  # no error: the last release accepts such a file
     run_dir = choose_run_dir(reader.text("pgctl.run_dir"), data_dir)
     if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
         reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")

@@ -22,8 +22,6 @@ _PUBLIC_KEYS = frozenset({
     keys.PROMOTION, keys.UPGRADE, keys.DRAINS,
 })  # fmt: skip
 """The keys without secrets. A new key is not passed on until it is listed."""
-_DEFAULT_ETCD_AGE_S = 30.0
-"""The age that is assumed if an agent does not say when it last polled etcd. It is the interval of those polls."""
 
 
 class RelayedReading(NamedTuple):
@@ -36,8 +34,6 @@ class RelayedReading(NamedTuple):
     """The members of the etcd that `pgctl setup` runs; empty for any other DCS."""
     etcd_age: float = 0.0
     """Seconds since the agent polled the DCS's servers, whether they are in `etcd_members` or in `dcs`."""
-    has_drains: bool = True
-    """Whether the agent relays the key `drains`. An earlier release leaves it out."""
     dcs: DcsServers = NOT_REPLICATED
     """The servers of a DCS that `pgctl setup` does not run."""
 
@@ -56,7 +52,7 @@ def write(reading: RelayedReading) -> str:
             "alarms": [alarm._asdict() for alarm in reading.alarms],
             "etcd_members": [member._asdict() for member in reading.etcd_members],
             "etcd_age_s": round(reading.etcd_age, 3),
-            "has_drains": reading.has_drains,
+            "has_drains": True,  # or the last release's command line asks the other agents too
             "dcs": _write_dcs_servers(reading.dcs),
         }
     )
@@ -83,8 +79,7 @@ def read(text: str) -> RelayedReading | None:
         etcd_members=tuple(
             json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))
         ),
-        etcd_age=json_values.seconds(document.get("etcd_age_s", _DEFAULT_ETCD_AGE_S)) or 0.0,
-        has_drains=json_values.flag(document.get("has_drains")),
+        etcd_age=json_values.seconds(document.get("etcd_age_s")) or 0.0,
         dcs=_read_dcs_servers(json_values.fields(document.get("dcs"))),
     )
 
@@ -163,7 +158,7 @@ def _public_events(text: str) -> str:
 def _public_member(name: str, text: str) -> str:
     """Returns a member's document with the secret values of its `pending_restart_reason` hidden.
 
-    Patroni and earlier releases write those values in plain text. Parsing the document hides them.
+    Patroni writes those values in plain text. Parsing the document hides them.
     """
     field = "pending_restart_reason"
     member = member_document.read_member(name, text)

@@ -132,7 +132,7 @@ def describe_waiting_restart(scope: str, pair: Pair) -> str:
 
 
 def terms_conflict(link: Link) -> bool:
-    """Returns whether the clusters have different terms with the same number. An earlier release cannot resolve that."""
+    """Returns whether the clusters have different terms with the same number. Earlier releases have stored such terms."""
     partner_term = link.own.term if link.partner is None else link.partner.term
     return partner_term.number == link.own.term.number and partner_term != link.own.term
 

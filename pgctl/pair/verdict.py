@@ -206,7 +206,7 @@ def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Fin
         yield Finding(
             f"{reading.scope} and {pair.partner} disagree on their last change of roles",
             f"they have different records of term {link.own.term.number}",
-            "upgrade pgctl on the hosts of both clusters, and the agents resolve this",
+            "wait until the leaders of both clusters have resolved this",
         )
 
 

@@ -36,7 +36,7 @@ class Failure(NamedTuple):
 
     @property
     def line(self) -> str:
-        """Message, detail and hint as one line, for logs and for earlier releases."""
+        """Message, detail and hint as one line, for logs and for the body of an answer."""
         return f"{self}{_BEFORE_HINT}{self.hint}" if self.hint else str(self)
 
     @classmethod

@@ -2,9 +2,9 @@
 
 A text file names its version at its beginning, and has version 1 if it names none:
 
-- A JSON object begins with `{"pgctl format 2": {}`. The version is in the key, and the value is empty, because earlier
-  releases skip such an entry in every object, even in one whose keys are the names of databases.
-- Any other text file begins with the line `pgctl format 2`. Earlier releases would not skip that line, so it is left out for
+- A JSON object begins with `{"pgctl format 2": {}`. The version is in the key, and the value is empty, because the last
+  release skips such an entry in every object, even in one whose keys are the names of databases.
+- Any other text file begins with the line `pgctl format 2`. The last release would not skip that line, so it is left out for
   as long as the file has version 1.
 
 A binary record begins with fixed bytes, its *magic*, such as `pgfence1`. Their last digit is the version. An SQLite database

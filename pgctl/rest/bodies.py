@@ -68,5 +68,5 @@ def write_without_defaults(record: Any) -> Mapping[str, object]:
 
 
 def form_requiring(field: str, kind: type[T]) -> Form[T]:
-    """Returns a form that reads an answer as `kind` only if it has this field. The answer of an earlier release lacks it."""
+    """Returns a form that reads an answer as `kind` only if it has this field."""
     return Form(lambda body: read(kind, body) if field in body else None)

@@ -112,7 +112,7 @@ class CallResult:
 
 
 def failure_in(response: Response) -> Failure:
-    """Returns the error that a response reports. Patroni and earlier releases send only its text."""
+    """Returns the error that a response reports. Patroni sends only its text."""
     failure = json_codec.read_stored(Failure, json_values.load(response.headers.get(schema.FAILURE, "")))
     if failure.message:
         return failure

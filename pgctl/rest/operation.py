@@ -82,7 +82,7 @@ class Operation(Generic[Q, A]):
     def write_request(self, request: Q) -> Document | None:
         """Returns the body, which has the verb and the request's fields, or None if the operation has neither.
 
-        Fields at their default are omitted, because an earlier release may refuse unknown ones.
+        Fields at their default are omitted, because Patroni and the last release may refuse unknown ones.
         """
         fields = self.request.write(request) if isinstance(self.request, Form) else bodies.write_without_defaults(request)
         verb = {name: value for name, value in self.verb.items() if value is not ANY_VALUE}

@@ -110,8 +110,8 @@ class Clients(NamedTuple):
     """The number of transactions that this request has interrupted."""
     holds_address: bool
     """The member's host still has the cluster's virtual IP address."""
-    balancers: tuple[str, ...] | None = None
-    """The addresses of the load balancers that are waited for. An earlier release does not observe them."""
+    balancers: tuple[str, ...] = ()
+    """The addresses of the load balancers that are waited for."""
     short: int = 0
     """The number of interrupted transactions that had run for less than the grace period."""
     cut: tuple[int, ...] = ()
@@ -211,7 +211,7 @@ def _write_switchover(request: FailoverRequest) -> Document:
 _RESTART = Form(_read_restart, bodies.write_without_defaults)
 _REINITIALIZE: Form[Reinitialize] = Form(_read_reinitialize, bodies.write_without_defaults)
 _PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
-"""An answer without that field is from an earlier release, and is not taken for a plan."""
+"""The default of that field would promise that the data are kept, so an answer without it is not taken for a plan."""
 _SWITCHOVER = Form(_read_switchover, _write_switchover)
 _PING: Form[Document] = Form(dict)
 """The body of a failsafe ping. Any body is accepted here, and the handler validates it.

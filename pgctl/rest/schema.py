@@ -76,7 +76,7 @@ FAILURE: Final = "pgctl-error"
 """The header that has an error's `message`, `detail` and `hint` as JSON. The body has them as one line, for all clients."""
 
 PREMISES: Final = "pgctl-premises"
-"""The header that has a request's `Premises` as JSON. Patroni and earlier releases ignore it."""
+"""The header that has a request's `Premises` as JSON. Patroni ignores it."""
 
 READS: Final = ("GET", "HEAD", "OPTIONS")
 """The HTTP methods that change nothing."""
@@ -88,8 +88,7 @@ BODY_LIMIT: Final = 1024 * 1024
 def with_trials(wait: float, *, is_routine: bool = False) -> str:
     """Returns the path of a detailed status for which the member first repeats its trials, for up to `wait` seconds.
 
-    A trial checks that a database could be used after a promotion. For a routine request it tries only a few databases. An
-    agent of an earlier release ignores that, and tries all.
+    A trial checks that a database could be used after a promotion. For a routine request it tries only a few databases.
     """
     return f"{DETAILED}&trials={wait:g}" + ("&routine=true" if is_routine else "")
 

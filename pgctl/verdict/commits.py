@@ -16,7 +16,7 @@ _STALLED_AFTER_S = 2.0
 def standbys_needed(cluster: Cluster | None, primary: PeerStatus) -> int:
     """Returns how many standbys must confirm a commit.
 
-    Patroni and older agents do not report that number, so for them it is derived from `/sync` and the settings.
+    Patroni does not report that number, so for its primary it is derived from `/sync` and the settings.
     """
     published = primary.report.standbys_needed
     if published is not None:

@@ -53,8 +53,6 @@ def _reportable_failures(reading: Reading, answer: PeerStatus, subject: Subject)
     # A failed job that an operator had requested is published under REQUEST, once other jobs have succeeded after it.
     failed_requests = reading.failures(answer.name, Subject.REQUEST) if subject is Subject.JOB else ()
     for error in (*failed_requests, *reading.failures(answer.name, subject)):
-        if subject is Subject.TASK and error.work in error_messages.OPTIONAL_TASKS:
-            continue  # an agent of an earlier release publishes an optional task under TASK, even if it is only postponed
         if not error.work:
             continue  # the finding would have no name for what has failed
         yield error

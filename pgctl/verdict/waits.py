@@ -1,6 +1,6 @@
 """Words what a member's rule waits for, and how that ends (`ha.rules.waits`). It does no I/O.
 
-Patroni and earlier releases report no wait. The advice for them rests on their state and on the election's blockers.
+Patroni reports no wait. The advice for such a member rests on its state and on the election's blockers.
 """
 
 import math

@@ -18,7 +18,7 @@ def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Cli
     # The answer also says whether this host still has the cluster's virtual IP address.
     holds_address = proxy is not None and bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
     if view.server.phase is not Phase.STANDBY:
-        return Clients(left=0, interrupted=0, holds_address=holds_address, balancers=())
+        return Clients(left=0, interrupted=0, holds_address=holds_address)
     # A client that is sent away too early comes back through its load balancer.
     balancers = services.role_checks.balancers_still_sending(services.clock.now()) if request.after_balancers else ()
     sessions = services.server.end_client_sessions(Closing.NONE if balancers else _sessions_to_close(request))

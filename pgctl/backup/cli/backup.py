@@ -60,10 +60,7 @@ def _read_repository(
     )
     reason = result.text if result else "there is no leader"
     if result and (listing := result.read(operations.READ_REPOSITORY)):
-        if listing.which == ordinal:
-            return listing.state, list(listing.backups)
-        # An agent that knows only one repository answers about the first, whichever was asked for.
-        reason = "the leader's agent is too old for it"
+        return listing.state, list(listing.backups)
     state = cluster.backup.of(ordinal)
     checked_at = _show_time(state.checked_at) or "never"
     context.warn(ordinal.about(f"the repository was not read now ({reason}); this is as of {checked_at}"))

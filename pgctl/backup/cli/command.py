@@ -110,9 +110,7 @@ def _describe_outside_links(context: CommandContext, recovery: Recovery) -> tupl
     member = recovery.member
     result = member_operations.call(context, member, operations.LIST_LINKS, None)
     if (links := result.read(operations.LIST_LINKS)) is None:
-        # An older agent answers with status 200 too, but with something else than this list.
-        reason = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
-        context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {reason}")
+        context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {result.text}")
         return ()
     promote_command = recovery._replace(only=False).command
     how_to_enable = f"they run again if the whole cluster continues from here, by {promote_command}"

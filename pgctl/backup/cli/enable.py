@@ -245,9 +245,6 @@ class _RepositorySetup:
                 checks[result.member] = check
             elif result.is_not_implemented:
                 checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", hint="Update its agent first.")
-            elif result.status == 403:  # Forbidden
-                hint = "If its agent is older than this command, update it first."
-                checks[result.member] = HostCheck(result.text, hint=hint)
             else:
                 checks[result.member] = HostCheck(result.text, hint="`pgctl list` shows the members.")
         return checks

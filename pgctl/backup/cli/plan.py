@@ -198,7 +198,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     # The archive may hold backups of other clusters. One whose system identifier is unknown (empty) is kept.
     cluster_backups = [backup for backup in backup_list.backups if backup.identifier in ("", cluster.known_identifier)]
     current_history = catalog.current_history(cluster)
-    # The timeline history that leads to the target. An older agent does not send it.
+    # The timeline history that leads to the target.
     history = backup_list.history or current_history
     backup = catalog.choose(cluster_backups, to, history)
     now = context.clock.wall()
@@ -239,8 +239,6 @@ def check_archive(context: CommandContext, member: Member, to: datetime, plan: R
     deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
         answer = member_operations.ask(context, member, operations.CHECK_ARCHIVE, request, otherwise=failure_message)
-        if answer.backups is not None:  # an older agent takes the request for one that lists the backups
-            return plan._replace(checked=f"nothing: the agent of {member.name} is too old for that")
         if answer.segments is not None:
             wal = f"the WAL up to the target ({show_count(answer.segments, 'segment')})"
             checked = f"the backup, and {wal}" if answer.backup_verified else f"{wal}, but not the backup's files"

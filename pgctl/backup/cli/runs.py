@@ -73,8 +73,6 @@ def _send_request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, k
         raise OutcomeUnknown(f"{result.member} has not confirmed the request", detail=result.text)
     if (answer := result.read(operations.REQUEST_RUN)) is None:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
-    if answer.which != ordinal:  # an older agent knows only the first repository
-        raise ChangeFailed(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     return answer.runs
 
 

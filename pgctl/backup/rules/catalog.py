@@ -42,7 +42,7 @@ class BackupList(NamedTuple):
     archive: str
     backups: tuple[Backup, ...] = ()
     history: TimelineHistory | None = None
-    """The history that leads to the recovery target, if one was named and the agent is not too old for that."""
+    """The history that leads to the recovery target, if one was named."""
 
 
 def current_history(cluster: Cluster) -> TimelineHistory:

@@ -23,9 +23,6 @@ from pgctl.primitives.errors import ConfigError, ServerError, explained
 
 _DIRECTORY_LINE_PREFIX = "# of the demo in "
 """The last line of the user's configuration file has this text, and then the directory of the demo that wrote the file."""
-_STATE_FIELD = 0
-_START_TIME_FIELD = 19
-"""These are positions in /proc/PID/stat, counted from the field after the program's name."""
 
 
 def read_plan(directory: str) -> Plan | None:
@@ -101,37 +98,12 @@ def supervisor_pid(directory: str) -> int:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            # A supervisor holds the lock, and writes its id into the file just after taking it. One of an earlier release
-            # has its id in `processes.json` instead.
+            # A supervisor holds the lock, and writes its id into the file just after taking it.
             text = file.read()
-            pid = int(text) if text.isdecimal() else recorded_processes(directory).get("supervisor")
-            if pid:
-                return pid
+            if text.isdecimal() and int(text):
+                return int(text)
             raise ServerError(f"the demo in {directory} is starting or stopping", hint="Try again.") from None
     return 0
-
-
-def recorded_processes(directory: str) -> dict[str, int]:
-    """Returns the ids of the processes, by name, that still run from a demo of an earlier release of pgctl.
-
-    That release lists them in `processes.json`, and its agents outlive their supervisor. The recorded start time tells such
-    a process from another one that has got the same id since.
-    """
-    with suppress(OSError, ValueError, TypeError, AttributeError):
-        recorded = json.loads(Path(directory, "processes.json").read_text(encoding="utf-8"))
-        return {name: int(pid) for name, (pid, started) in recorded.items() if _process_start_time(int(pid)) == started}
-    return {}
-
-
-def _process_start_time(pid: int) -> int:
-    """Returns when a process started, in clock ticks since boot, or -1 if it has ended. Source: proc(5)."""
-    with suppress(OSError):
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1")
-        _, _, after_program_name = stat.rpartition(")")  # the name is in parentheses, and may contain blanks
-        fields = after_program_name.split()
-        is_zombie_or_dead = fields[_STATE_FIELD] in "ZX"
-        return -1 if is_zombie_or_dead else int(fields[_START_TIME_FIELD])
-    return -1
 
 
 def wait_for_end(directory: str) -> None:

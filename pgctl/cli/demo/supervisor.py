@@ -6,20 +6,16 @@ It logs to stdout.
 """
 
 import ctypes
-import os
 import signal
 import subprocess
 import sys
 import threading
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
-from pgctl.primitives.clock import Clock
-from pgctl.primitives.units import Seconds
 
 _STOP_TIMEOUT = 40.0
 """Seconds after which a process is killed. An agent needs that long, because its server stops after a checkpoint."""
@@ -87,29 +83,6 @@ def stop(plan: Plan, children: Mapping[str, Child]) -> None:
         except subprocess.TimeoutExpired:
             children[name].kill()
     _stop_leftover_servers(plan)
-
-
-def stop_orphans(plan: Plan, clock: Clock) -> None:
-    """Stops the processes that the supervisor of an earlier release has left behind, as `stop` would. Raises OSError."""
-    pid_by_orphan = files.recorded_processes(plan.directory)
-
-    def is_running(name: str) -> bool:
-        return name in files.recorded_processes(plan.directory)
-
-    def signal_and_wait(name: str, *signals: signal.Signals) -> None:
-        deadline = clock.now() + _STOP_TIMEOUT
-        if is_running(name):
-            for signal_number in signals:
-                with suppress(ProcessLookupError):
-                    os.kill(pid_by_orphan[name], signal_number)
-        while is_running(name) and clock.now() < deadline:
-            clock.sleep(Seconds(0.05))
-
-    for name in _stop_order(plan, pid_by_orphan):
-        signal_and_wait(name, signal.SIGTERM, signal.SIGCONT)
-        signal_and_wait(name, signal.SIGKILL)  # this does nothing if the process has ended
-    if pid_by_orphan:
-        _stop_leftover_servers(plan)
 
 
 def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:

@@ -53,7 +53,7 @@ class MemberResult(NamedTuple):
 
     @property
     def is_unsupported(self) -> bool:
-        """Whether the member does not know the operation, because it runs Patroni or an earlier release."""
+        """Whether the member does not know the operation, because it runs Patroni or the last release."""
         return self.status == 404 or self.is_not_implemented
 
     @property

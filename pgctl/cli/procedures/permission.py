@@ -14,8 +14,8 @@ from pgctl.rest import schema
 def check(context: CommandContext, members: Sequence[Member], path: str) -> None:
     """Raises RequestRefused if one of these members would refuse this account a POST to that path.
 
-    An unreachable member passes here, because --dry-run reports it separately. So does a member that runs Patroni or an
-    earlier release of pgctl, because those cannot answer this question.
+    An unreachable member passes here, because --dry-run reports it separately. So does a member that runs Patroni,
+    which cannot answer this question.
     """
     calls = [member_operations.get_call(member, schema.permission(path)) for member in members]
     for result in map(member_operations.read_answer, context.client.call_all(calls, budget=context.budget(3.0))):

@@ -42,7 +42,7 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
 _BY_FIELD = "by"
 """The field of a switchover request that names the requester. Patroni has no annotation for it."""
 _REQUESTER_ANNOTATION = "pgctl/failover.by"
-"""Holds the name of the requester, after a digest (see `_digest`). Earlier releases read it here."""
+"""Holds the name of the requester, after a digest (see `_digest`). The last release keeps it here too."""
 _JSON_ANNOTATIONS = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
 """Annotations that hold JSON instead of a plain string."""
 _KEYS_BY_SUFFIX: Mapping[str, tuple[str, ...]] = {
@@ -240,8 +240,8 @@ def _spread_key_annotations(
 def _digest(key: str, annotations: Mapping[str, str | None]) -> str:
     """Returns a hash of a spread key's stamp and spread fields, followed by a space.
 
-    It begins each annotation that holds further fields. Patroni and earlier releases leave those annotations when they
-    replace the document. The digest then no longer matches, so their document does not inherit the fields of the former one.
+    It begins each annotation that holds further fields. Patroni leaves those annotations when it replaces the document.
+    The digest then no longer matches, so its document does not inherit the fields of the former one.
     """
     texts = [annotations.get(name) for name in (f"{_PREFIX}{key}", *_SPREAD_KEYS[key])]
     return f"{hashlib.blake2b(json.dumps(texts).encode(), digest_size=6).hexdigest()} "

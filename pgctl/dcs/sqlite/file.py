@@ -10,9 +10,7 @@ commits in order, so a synced commit includes the earlier ones. Source: sqlite.o
 
 import contextlib
 import os
-import socket
 import sqlite3
-import stat
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -80,16 +78,12 @@ class StoreFile:
             connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
             connection.execute("BEGIN IMMEDIATE")
             try:
-                revision_before = _read_revision(connection)
                 _expire_leases(connection, self._clock.now())
                 yield connection
-                has_changed = _read_revision(connection) != revision_before
             except BaseException:
                 _roll_back(connection)
                 raise
             self._commit(connection)
-        if has_changed:
-            wake_watchers(self.path)
 
     def close(self) -> None:
         """Closes the file after any running transaction. May be called twice."""
@@ -185,23 +179,6 @@ class StoreFile:
         self._connection = None
 
 
-def wake_watchers(path: Path) -> None:
-    """Notifies agents of earlier releases of a change. They do not poll, and would see it up to five seconds late.
-
-    Each waits for an empty datagram on its socket in `<path>.watch`. A socket's address is limited to 107 bytes, which a
-    long path would exceed. So the directory is opened, and the socket is addressed through `/proc/self/fd`.
-    """
-    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-        directory = os.open(f"{path}.watch", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        stack.callback(os.close, directory)
-        sender = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
-        for name in os.listdir(directory):
-            with contextlib.suppress(OSError):  # that agent has exited, or has an unread notification
-                mode = os.lstat(name, dir_fd=directory).st_mode  # not `stat`: root must not follow a symbolic link
-                if stat.S_ISSOCK(mode):
-                    sender.sendto(b"", f"/proc/self/fd/{directory}/{name}")
-
-
 def set_mode_and_owner(path: Path, mode: int) -> None:
     """Sets the mode of a new file. As root, also gives it to the owner of the directory.
 
@@ -270,10 +247,6 @@ def _end_leases_of_earlier_boot(connection: sqlite3.Connection) -> None:
     if connection.execute("SELECT boot FROM state").fetchone()[0] != boot_id:
         connection.execute("UPDATE leases SET deadline = 0")
         connection.execute("UPDATE state SET boot = ?", (boot_id,))
-
-
-def _read_revision(connection: sqlite3.Connection) -> int:
-    return int(connection.execute("SELECT revision FROM state").fetchone()[0])
 
 
 def _expire_leases(connection: sqlite3.Connection, now: Instant) -> None:

@@ -22,7 +22,6 @@ from pgctl.model.members.member import (
     SettingsCopy,
     Stage,
 )
-from pgctl.model.server.server_state import UNANSWERED
 from pgctl.model.values import addresses, json_codec, json_values
 
 _PGCTL_KEY = "pgctl"
@@ -40,9 +39,6 @@ def read_member(name: str, text: str) -> Member:
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document. A field that is not named below is read from the key of the same name."""
     pgctl_fields = json_values.fields(document.get(_PGCTL_KEY))
-    problems = json_values.texts(pgctl_fields.get("problems"))
-    # Earlier releases have no flag `unanswered`, and report this only among their problems.
-    has_session_problem = any(problem.startswith(UNANSWERED) for problem in problems)
     upgrade_fields = json_values.fields(pgctl_fields.get("upgrade"))
     return json_codec.read_stored(
         Member,
@@ -64,9 +60,9 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         replay_hangs=json_values.flag(pgctl_fields.get("replay_hangs")),
         recent_events=events.read_list(pgctl_fields.get("deeds")),
         overrides=json_values.texts(pgctl_fields.get("overrides")),
-        problems=problems,
+        problems=json_values.texts(pgctl_fields.get("problems")),
         problem_kinds=json_values.texts(pgctl_fields.get("problem_kinds")),
-        agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered")) or has_session_problem,
+        agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered")),
         warnings=json_values.texts(pgctl_fields.get("warnings")),
         unready_slots=json_values.texts(pgctl_fields.get("unready_slots")),
         drained=json_values.flag(pgctl_fields.get("drained")),

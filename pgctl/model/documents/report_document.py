@@ -93,7 +93,7 @@ _LEFT_OUT_IF_EMPTY = (
     _EmptyFields(_reports_replication_state, {"replication_state": ""}),
     _EmptyFields(
         _runs_pgctl,
-        {"archive_failure": "", "kept_data": (), "holdups": (), "final_lsn": False, "unbound": False,
+        {"archive_failure": "", "kept_data": (), "holdups": (), "final_lsn": False,
          "replay_delayed": False, "checkpointer_busy": False, "replay_hangs": False, "withdrawn": "", "unready_slots": (),
          "restored_to": "", "may_lead_in_s": 0.0, "current_lsn": False, "installed": "", "new_binaries": False, "hazard": "",
          "holds_address": False, "trials_under_way": False, "trials_left": 0},
@@ -109,12 +109,12 @@ _LEFT_OUT_IF_EMPTY = (
         {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()},
     ),
 )  # fmt: skip
-"""Patroni and earlier releases leave these fields out if they are empty, and so does this one.
+"""Patroni and the last release leave these fields out if they are empty, and so does this one.
 
 So a missing field may be empty or unknown, and the rest of the body shows which. For example, a member that sends `wal` has
 queried its server, so a missing `replication` means that no client streams from it.
 
-Add no field here: an earlier release, which does not know the field, would seem to report it as empty.
+Add no field here: the last release, which does not know the field, would seem to report it as empty.
 """
 
 

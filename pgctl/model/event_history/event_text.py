@@ -268,7 +268,7 @@ def _follows_stop_by_agent(event_history: EventHistory, event: Event) -> bool:
 
 def _ended_request(event: Event) -> str:
     """Returns the request that was not carried out, as the beginning of a sentence."""
-    if not event.request:  # the leader of an earlier release does not keep the field
+    if not event.request:  # earlier releases did not store the field
         return "A request"
     due, _ = json_values.timestamp(event.scheduled_at)
     when = f" at {show_moment(due)}" if due else ""

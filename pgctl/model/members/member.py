@@ -310,7 +310,7 @@ class Member(NamedTuple):
     problems: tuple[str, ...] = ()
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
     problem_kinds: tuple[str, ...] = ()
-    """The `ProblemKind` of each of the `problems`. An earlier release gives none."""
+    """The `ProblemKind` of each of the `problems`."""
     agent_has_no_session: bool = False
     """Its server runs, but its agent cannot log in or gets no answer."""
     warnings: tuple[str, ...] = ()

@@ -20,7 +20,7 @@ class ApiAnswer(StrEnum):
     REQUEST_NOT_CONFIRMED = "failed to write failover key into DCS"  # also if the DCS has not answered
     ACCESS_DENIED = "Access is denied"
     CERTIFICATE_REQUIRED = "client certificate required"
-    # These are pgctl's own, and the command line of an earlier release relies on them.
+    # These are pgctl's own, and the command line of the last release relies on them.
     RELOADED = "in effect"
     RESTART_UNFINISHED = "restart not finished"  # the time that has passed follows it
     WITHDRAWN = "the request was withdrawn"

@@ -41,7 +41,7 @@ from pgctl.model.wal.lsns import Lsn
 class MemberReport(NamedTuple):
     """The body of a member's answer to `GET /patroni`.
 
-    A field is None if it is unknown: the member runs Patroni or an earlier release, has not observed it, or was not
+    A field is None if it is unknown: the member runs Patroni or the last release, has not observed it, or was not
     asked for details. A field whose docstring says "if there is one", or the like, is also None if there is none.
 
     A new field is published under its own name, and the codec needs nothing for it. Its docstring becomes its row in
@@ -153,8 +153,6 @@ class MemberReport(NamedTuple):
     """Where the incomplete record at the end of its WAL would end. If it lacks only WAL before that, it lacks no commit."""
     last_promotion: History | None = None
     """The last line of `history`, as this member has recorded it in its data directory."""
-    unbound: bool | None = None
-    """Only earlier builds set it: there is no leader, and this member has no open promise to a leader in failsafe mode."""
     sees_former_primary: bool | None = None
     """There is no leader, and this member has just seen the last leader's primary run without its fence."""
     stale_lsn: bool | None = None

@@ -29,8 +29,8 @@ class AccessProblem(Enum):
 class PeerStatus:
     """One member's answer to a status request, or the reason why there is none. WAL positions are in bytes.
 
-    A field is None if the member has not reported it, as Patroni and earlier releases do not for many. The code that uses a
-    field decides what an unknown value means for its purpose.
+    A field is None if the member has not reported it, as Patroni does not for many. The code that uses a field
+    decides what an unknown value means for its purpose.
     """
 
     name: str
@@ -87,7 +87,7 @@ class PeerStatus:
     failsafe: bool | None = None
     """The member is the leader in failsafe mode, or has promised such a leader not to take over."""
     knows_failsafe_handover: bool = False
-    """The agent can take part in a switchover from a leader in failsafe mode. Patroni and earlier releases cannot."""
+    """The agent can take part in a switchover from a leader in failsafe mode. Patroni cannot."""
     live: bool = True
     """The positions were queried from the server for this very answer, as Patroni's always are."""
     patroni: bool = False

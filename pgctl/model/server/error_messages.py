@@ -39,7 +39,7 @@ class Subject(StrEnum):
     METHOD = "method"  # a way to clone
     SCRIPT = "script"
     TASK = "task"
-    OPTIONAL_TASK = "optional task"  # separate from TASK, for which earlier releases raise an alert
+    OPTIONAL_TASK = "optional task"  # its failure is only advice, unlike that of a TASK
     FILES = "files"  # why a running server or agent could not start again
     PARAMETER = "parameter"  # a value of ALTER SYSTEM that has no effect
     SUBSCRIPTION = "subscription"

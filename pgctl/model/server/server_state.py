@@ -17,7 +17,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 
 UNANSWERED = "the server runs, and does not tell its state"
-"""A member's problem begins with this text if its agent gets no session. Earlier releases rely on the text."""
+"""A member's problem begins with this text if its agent gets no session."""
 ABSENT_STANDBY = "pgctl_read_only"
 """The subscriber of a major upgrade has this name in synchronous_standby_names, and no standby has it.
 

@@ -37,7 +37,7 @@ def why_not_stop(services: SharedServices, job: Job) -> str | None:
 
 
 def _partners_obstacle(services: SharedServices, view: View, pair: Pair) -> str | None:
-    """Has the partner's leader check its cluster now. One of an earlier release answers with what it knows."""
+    """Has the partner's leader check its cluster now."""
     address = pair.members.get(pair.leader)
     leader = Member.from_addresses("", pair.leader, address.api_url if address else None)
     own_report = link.build_current_report(services, view, pair)._replace(asks_for_check=True)

@@ -1,7 +1,5 @@
 """What `promote-cluster` checks and arranges when the remote primary is no partner, such as a plain PostgreSQL server."""
 
-from http import HTTPStatus
-
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
@@ -51,12 +49,12 @@ def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> R
 def promote(context: CommandContext, cluster: Cluster, accepted: RemoteCheck) -> bool:
     """Has the leader examine the remote primary again, and remove the setting `standby_cluster`. Raises PgctlError.
 
-    Returns False if the leader's agent does not know this request.
+    Returns False if the leader runs Patroni, which does not know this request.
     """
     leader = cluster.leader_member
     assert leader is not None, "it has made the first check"
     result = member_operations.call(context, leader, operations.PROMOTE_UNPAIRED, PromoteUnpaired(accepted.has_all_wal))
-    if result.is_unsupported or result.status == HTTPStatus.BAD_REQUEST:  # the answer to an unknown `action`
+    if result.is_unsupported:
         return False
     if result.outcome is Outcome.UNKNOWN:
         if not settings_operations.is_stored_after_all(context, cluster, {"standby_cluster": None}):

@@ -192,8 +192,7 @@ class ClusterOrigin(_StandbyOrigin):
 
     def _source_major(self) -> int:
         contact.own_address(self._source)  # only to raise an error that says why the host cannot be reached
-        needs = contact.ask_needs(self._source, self._token, hosts.LAYOUT, self._context.clock)
-        return needs.major if needs else 0
+        return contact.ask_needs(self._source, self._token, hosts.LAYOUT, self._context.clock).major
 
     def member(self, member: Member) -> Member:
         """Pairs the new cluster with the source, and returns the member with binaries of the source's version.

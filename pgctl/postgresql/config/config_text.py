@@ -16,7 +16,7 @@ HEADER = (
     "# Change settings with `pgctl edit-config`, or in the agent's configuration file.\n"
 )
 SIGNATURE = "# The agent discards pgctl.leader.json if it finds this line missing.\n"
-"""This follows the header of postgresql.conf. Agents of other releases look for it (`last_manager`), so it must never change."""
+"""This follows the header of postgresql.conf. Other releases look for it (`last_manager`), so it must never change."""
 _RECOVERY_TARGETS = (
     "recovery_target",
     "recovery_target_name",

@@ -34,11 +34,6 @@ from pgctl.setup.system import host
 from pgctl.setup.system.facts import Needs
 from pgctl.setup.system.steps import File
 
-NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
-"""The refusal of a request without a valid address.
-
-A member of an earlier release, which knows no `Inquiry`, refuses one with these words, and leaves the token unused.
-"""
 _DCS_TIMEOUT = Seconds(5.0)
 _TOKEN_ATTEMPTS = 5
 """All tokens are in one key, so of two commands that make one at the same time, one has to write again."""
@@ -120,7 +115,7 @@ def read_request(body: Mapping[str, object]) -> Request:
             also=all_addresses,
             other_cluster=json_values.flag(body.get("other_cluster")),
         )
-    raise RequestRefused(NO_ADDRESS)
+    raise RequestRefused("address should be one of the host's own, such as 192.0.2.2")
 
 
 class Admission:

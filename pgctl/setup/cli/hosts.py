@@ -80,7 +80,7 @@ def require_root() -> None:
         raise ConfigError("only root can set a host up", hint="Run it by sudo.")
 
 
-def refuse_obstacles(found_obstacles: Sequence[Obstacle], consequence: str = "nothing was changed") -> None:
+def refuse_obstacles(found_obstacles: Sequence[Obstacle]) -> None:
     """If there are obstacles, prints each with its fix, and raises ConfigError or UsageError."""
     with suppress(OSError):  # the error below is what counts
         for number, obstacle in enumerate(found_obstacles, 1):
@@ -92,7 +92,7 @@ def refuse_obstacles(found_obstacles: Sequence[Obstacle], consequence: str = "no
     if found_obstacles:
         error_class = UsageError if any(obstacle.is_usage for obstacle in found_obstacles) else ConfigError
         raise error_class(
-            f"this host has {show_count(len(found_obstacles), 'obstacle')}, so {consequence}",
+            f"this host has {show_count(len(found_obstacles), 'obstacle')}, so nothing was changed",
             hint=f"Remove {'it' if len(found_obstacles) == 1 else 'them'} as root, and run the same command again.",
         )
 

@@ -162,9 +162,6 @@ def install(context: CommandContext, proxy_options: ProxyOptions) -> None:
     new_proxy = with_options_and_host(current_proxy)
     other_members = proxy_members.check_hosts(context, cluster, new_proxy, name) if has_any_option else ()
     services.check(new_proxy)
-    # A host that is new to the proxies may run a later release than the others.
-    if name not in current_proxy.hosts:
-        proxy_members.warn_of_unknown_behaviours(context, cluster)
     if proxy_options.virtual_address and proxy_options.virtual_address != current_proxy.virtual_address:
         services.check_unused(proxy_options.virtual_address)
     proxy = _store_and_apply(context, cluster, config_text, with_options_and_host)

@@ -16,13 +16,12 @@ from pgctl.model.members.member import Member
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import show_list
 from pgctl.setup import operations
 from pgctl.setup.cli import hosts, proxy_host
 from pgctl.setup.operations import CheckProxies
-from pgctl.setup.proxy import behaviours, programs
+from pgctl.setup.proxy import programs
 from pgctl.setup.proxy.standing import Standing
 
 _FOLLOW_WITHIN = 90.0
@@ -86,44 +85,15 @@ def _names_by_hint(failures: dict[str, Standing]) -> dict[str, list[str]]:
     return names_by_hint
 
 
-def warn_of_unknown_behaviours(context: CommandContext, cluster: Cluster) -> None:
-    """Warns on a new host if its proxies may treat clients differently from those of the other hosts.
-
-    That is so if all other hosts run an earlier release, which does not record their behaviours in the cluster's settings.
-    """
-    proxy = proxy_host.stored_setting(cluster)
-    is_stored = any(behaviour.setting in (cluster.config or {}) for behaviour in behaviours.ALL)
-    if is_stored or not proxy.hosts:
-        return
-    results = _ask_agents(context, [member for member in cluster.members if member.name in proxy.hosts], proxy)
-    # An agent that does not know the request has answered too: that shows an earlier release.
-    answers = [result for result in results if result.status == 200 or result.is_unsupported]
-    if answers and not any(map(_reports_behaviours, answers)):
-        context.warn(
-            "the other hosts run an earlier release, whose pooler and read port may treat clients differently. "
-            "Install this release there, and this host will do as they do"
-        )
-
-
 def wait_for_behaviours(context: CommandContext, cluster: Cluster, behaviour_names: Sequence[str]) -> None:
     """Waits until the hosts' proxies have these behaviours, and warns of hosts that cannot say so. Raises PgctlError."""
-    members = _find_members_reporting_behaviours(context, cluster)
-    for name in sorted(proxy_host.stored_setting(cluster).hosts.keys() - {member.name for member in members}):
-        context.warn(f"{name} does not say whether its proxies follow. They do so when its host is up and has this release")
-    wait_until_applied(context, cluster.scope, members, behaviour_names)
-
-
-def _find_members_reporting_behaviours(context: CommandContext, cluster: Cluster) -> list[Member]:
-    """Returns the members with proxies whose agents report the behaviours of those proxies."""
     proxy = proxy_host.stored_setting(cluster)
-    members = [member for member in cluster.members if member.name in proxy.hosts]
-    reporting_names = {result.member for result in _ask_agents(context, members, proxy) if _reports_behaviours(result)}
-    return [member for member in members if member.name in reporting_names]
-
-
-def _reports_behaviours(result: MemberResult) -> bool:
-    """Returns whether the answer has the field `behaviours`, which the agents of earlier releases do not send."""
-    return "behaviours" in json_values.fields(json_values.load(result.body))
+    results = _ask_agents(context, [member for member in cluster.members if member.name in proxy.hosts], proxy)
+    answering_names = {result.member for result in results if result.read(operations.CHECK_PROXIES)}
+    for name in sorted(proxy.hosts.keys() - answering_names):
+        context.warn(f"{name} does not say whether its proxies follow. They do so when its host is up")
+    members = [member for member in cluster.members if member.name in answering_names]
+    wait_until_applied(context, cluster.scope, members, behaviour_names)
 
 
 def wait_until_applied(

@@ -140,23 +140,18 @@ def request_admission(member: str, request: Request, cacert: str, clock: Clock, 
         return _post(member, operations.JOIN, request, cacert, clock, outlet.limit(_ANSWER_TIMEOUT))
 
 
-def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs | None:
-    """Asks what this host needs to join, and changes nothing on either host. Raises PgctlError with a hint.
-
-    Returns None if the member runs an earlier release, which does not know this question.
-    """
+def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs:
+    """Asks what this host needs to join, and changes nothing on either host. Raises PgctlError with a hint."""
     fingerprint, secret = token
     ca_certificate = find_ca(member, fingerprint)
     inquiry = Inquiry(secret, witness, certificate=host.text_of(layout.request) or "")
     with explained("cannot write a temporary file"), tempfile.NamedTemporaryFile("w", encoding="ascii") as cacert:
         cacert.write(ca_certificate)
         cacert.flush()
-        try:
-            return admission.read_needs(_post(member, operations.TELL_NEEDS, inquiry, cacert.name, clock))
-        except RequestRefused as error:
-            if admission.NO_ADDRESS not in error.message:
-                raise
-    return None
+        needs = admission.read_needs(_post(member, operations.TELL_NEEDS, inquiry, cacert.name, clock))
+    if needs is None:
+        raise PeerError(f"the answer of {member} cannot be read", hint="Install the release of pgctl that it runs.")
+    return needs
 
 
 def _post(

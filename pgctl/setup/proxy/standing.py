@@ -69,7 +69,7 @@ def is_applied(proxy: Proxy) -> bool:
 def behaviours_file(names: Sequence[str]) -> File:
     """Returns the file that records the behaviours in effect.
 
-    They are not part of `applied_file`, because the agents of earlier releases compare its whole text.
+    They are not part of `applied_file`, because an agent of the last release compares its whole text.
     """
     return File(BEHAVIOURS, "".join(f"{name}\n" for name in names), 0o644)
 

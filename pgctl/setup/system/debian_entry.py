@@ -135,7 +135,7 @@ def _link_to_empty_directory(entry: Path) -> None:
 def _redirect_postmaster_opts(entry_conf: Path, data_dir: Path) -> None:
     """Makes postmaster.opts name the moved postgresql.conf instead of the entry's.
 
-    An agent, also one of an earlier release, writes its settings into the configuration file that postmaster.opts names.
+    An agent writes its settings into the configuration file that postmaster.opts names.
     """
     command_line = _read_last_command_line(data_dir)
     if str(entry_conf) in command_line:

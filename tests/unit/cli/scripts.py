@@ -91,7 +91,7 @@ def c_is_lost(prod):
 
 
 def runs_pgctl(prod, name="a"):
-    prod.agent(name).answers["GET", "/patroni"][1].update(pgctl={"version": "1.0.0"})
+    prod.agent(name).answers["GET", "/patroni"][1].update(pgctl={"version": "1.0.1"})
 
 
 def drains(prod, *, is_drained=False):

@@ -2,18 +2,14 @@
 
 import json
 import socket
-from contextlib import closing
 
 import pytest
 
 from pgctl.cli import members_on_host
 from pgctl.cli.operations.drain import drain_conditions
-from pgctl.cli.relayed_store import RelayedStore
-from pgctl.config.sections import CtlSection
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives import net, resolver
-from pgctl.primitives.clock import SystemClock
 from pgctl.rest.client import MemberClient
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import BUDGET
@@ -25,16 +21,14 @@ def test_wrong_arguments(prod, words):
     assert prod.run("drain", *words).exit_code == 2
 
 
-@pytest.mark.parametrize(("own", "program"), [({}, "Patroni"), ({"pgctl": {"version": "1.0.0"}}, "an older release")])
-def test_an_agent_that_does_not_know_drains_is_refused(prod, own, program):
-    prod.agent("b").answers["GET", "/patroni"][1].update(own)
+def test_patroni_does_not_know_drains(prod):
     prod.agent("b").answers["POST", "/drain"] = (501, "")
     result = prod.run("drain", "b")
-    assert result.exit_code == 1 and f"it runs {program}" in result.stderr
+    assert result.exit_code == 1 and "it runs Patroni" in result.stderr
 
 
 def test_a_question_without_an_answer_leaves_no_outcome_open(prod):
-    prod.agent("b").answers["GET", "/patroni"][1].update({"pgctl": {"version": "1.0.0"}})
+    prod.agent("b").answers["GET", "/patroni"][1].update({"pgctl": {"version": "1.0.1"}})
     prod.withhold_answer("b", "/drain")
     result = prod.run("--timeout", "1", "drain", "b")
     assert result.exit_code == 1 and "--timeout has expired, and nothing was changed" in result.stderr, result.output
@@ -50,16 +44,6 @@ def test_a_host_is_found_in_all_clusters_although_it_is_down(prod):
     rows = prod.rows("undrain", "--host", "127.0.0.1", "--no-wait")
     assert [(row["cluster"], row["member"]) for row in rows] == [("prod", "d"), ("shop", "e")]
     assert prod.agent("c").changes() == [("POST", "/drain", {"step": "end", "member": "d"})]
-
-
-def test_an_access_file_prefers_an_agent_that_passes_on_the_drains(prod, monkeypatch):
-    monkeypatch.setattr("pgctl.cli.relayed_store._NEWER_AGENT_TIMEOUT", 30)
-    marks = {"drains": {"value": "{}", "revision": 1}}
-    prod.agent("a").answers["GET", "/dcs"] = (200, {"scope": "prod", "keys": {}})
-    prod.agent("b").answers["GET", "/dcs"] = (200, {"scope": "prod", "keys": marks, "has_drains": True})
-    with closing(MemberClient(CtlSection())) as client:
-        store = RelayedStore([prod.agent(name).url for name in "ab"], "prod", client, SystemClock())
-        assert "drains" in store.snapshot(budget=30).items
 
 
 def on_host(host, names, **clusters):

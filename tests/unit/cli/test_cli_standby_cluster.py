@@ -190,7 +190,7 @@ def test_the_agents_own_check_has_the_last_word(prod):
     assert prod.agent("a").changes()[-1][2] == {"action": "promote-unpaired", "expects_all_wal": True}
 
 
-def test_an_earlier_agent_is_promoted_by_the_setting(prod):
-    examines(prod, (400, "action should be one of admit, switch"))
+def test_a_leader_that_does_not_know_the_request_is_promoted_by_the_setting(prod):
+    examines(prod, (501, "Server does not support this operation"))
     assert run_command(prod, "promote-cluster --yes").code == 0
     assert prod.agent("a").changes()[-1] == ("PATCH", "/config", {"standby_cluster": None})

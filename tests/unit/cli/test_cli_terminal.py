@@ -83,7 +83,7 @@ def upgrade(prod):
 def drained(prod, *, is_applied):
     """b runs pgctl's agent, which has or has not applied a drain."""
     prod.member("b", pgctl={"drained": is_applied})
-    prod.agent("b").answers["GET", "/patroni"][1].update(pgctl={"version": "1.0.0"})
+    prod.agent("b").answers["GET", "/patroni"][1].update(pgctl={"version": "1.0.1"})
 
 
 def drain(prod):

@@ -123,7 +123,7 @@ def test_no_change_of_leader_is_left_to_wait_for_resume(cluster: FakeCluster, co
 
 def test_a_switchover_and_its_dry_run_refuse_in_the_same_words_and_name_the_way(prod: FakeCluster) -> None:
     prod.member("b", replication_state=None)
-    report_of(prod, "a")["pgctl"] = {"version": "1.0.0"}
+    report_of(prod, "a")["pgctl"] = {"version": "1.0.1"}
     dry_run, real = (run_command(prod, f"switchover b {option}") for option in ("--dry-run", "--force"))
     assert (real.code, real.stderr, real.requests) == (1, dry_run.stderr, [])
     assert "Try again when b streams and has caught up. `pgctl failover prod b` promotes it now" in real.stderr

@@ -4,7 +4,6 @@ import errno
 import gc
 import os
 import signal
-import socket
 import sqlite3
 import subprocess
 import sys
@@ -294,24 +293,6 @@ def test_a_dcs_that_is_made_later_is_watched_all_the_same(tmp_path: Path) -> Non
         for key in ("config", "sync"):
             opened(tmp_path / "store").put(key, "1", budget=SOON)
             assert heard.get(timeout=60) == {key}
-
-
-def test_an_agent_of_an_earlier_release_is_notified_of_each_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It waits on a socket beside the file. A renewal changes no key, and a dead agent's socket is no obstacle."""
-    (tmp_path / "store.watch").mkdir()
-    monkeypatch.chdir(tmp_path / "store.watch")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as dead:
-        dead.bind("1-0")
-    store = opened(tmp_path / "store")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as earlier:
-        earlier.bind("2-0")
-        store.hold("a", ttl=Seconds(300), budget=SOON)
-        assert earlier.recv(1) == b""
-        store.renew(ttl=Seconds(300), budget=SOON)
-        with pytest.raises(BlockingIOError):
-            earlier.recv(1)
-        store.delete("leader", budget=SOON)
-        assert earlier.recv(1) == b""
 
 
 def test_a_dcs_that_was_closed_can_be_closed_again_and_forgotten(tmp_path: Path) -> None:

@@ -16,7 +16,6 @@ from pgctl.model.documents import member_document
 from pgctl.model.failover import failover_outcome
 from pgctl.model.overview import pictures
 from pgctl.model.server.server_state import KeptNames
-from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.model.wal.history import History, HistoryLine
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import dcs_copies
@@ -101,11 +100,6 @@ def test_a_position_is_final_only_at_the_end_of_the_wal_and_without_a_leader() -
     assert not answer(replace(view, server=restarted)).final
     assert not answer(replace(view, cluster=None)).final
     assert not answer(seen("host d; leader a; server standby lsn 0/60")).final
-
-
-def test_no_answer_lets_an_unlisted_member_of_an_earlier_release_take_over_by_itself() -> None:
-    view = seen("host d; cluster failsafe a,d; server standby lsn 0/60")
-    assert not answer(view, Promise(view.now - 1, Ping("a", "", ""))).report.unbound
 
 
 def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others() -> None:

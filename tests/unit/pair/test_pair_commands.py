@@ -40,7 +40,7 @@ def show(prod, term, *, silent_for=0.0, leader="a", paused_leader="", **fields):
 
     own = report("prod", leader, members, pair.is_primary)
     link = Link(own, report("dr", "x", pair.members, not pair.is_primary)._replace(paused_leader=paused_leader), silent_for)
-    prod.agent(leader).answers["GET", "/patroni"][1]["pgctl"] = {"version": "1.0.0", "pair": partner.write_link(link)}
+    prod.agent(leader).answers["GET", "/patroni"][1]["pgctl"] = {"version": "1.0.1", "pair": partner.write_link(link)}
     prod.agent("x").answers["GET", "/patroni"] = (200, {"state": "running", "patroni": {"scope": "dr", "name": "x"}})
     prod.term = term
 

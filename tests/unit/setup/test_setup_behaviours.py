@@ -8,10 +8,9 @@ import pytest
 from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.config.layout import Layout
 from pgctl.model.settings import settings_document
-from pgctl.setup.cli import proxy_host, proxy_members
+from pgctl.setup.cli import proxy_host
 from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.programs import HAPROXY, KEEPALIVED, PGBOUNCER
-from pgctl.setup.proxy.standing import Standing
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.setup.examples import SITE, THREE
 
@@ -67,19 +66,3 @@ def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_
     prod.put("config", {"ttl": 40, "pooler_reset": True})
     cluster = proxy_host.preserve_behaviours(context, outdated, released("format-5"))
     assert cluster.config == prod.get("config") == {**PENDING, "ttl": 40, "pooler_reset": True}
-
-
-@pytest.mark.parametrize(("answer", "warns"), [({"applied": True}, True), (Standing(applied=True)._asdict(), False)])
-def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context, answer, warns, capsys):
-    prod, context = prod_and_context
-    prod.agent("a").answers["POST", "/proxy-check"] = (200, answer)
-    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(event_history=False))
-    assert ("may treat clients differently" in capsys.readouterr().err) is warns
-
-
-@pytest.mark.parametrize(("status", "warns"), [(501, True), (503, False), (401, False)])
-def test_a_failed_request_is_no_sign_of_an_earlier_release(prod_and_context, status, warns, capsys):
-    prod, context = prod_and_context
-    prod.agent("a").answers["POST", "/proxy-check"] = (status, "no")
-    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(event_history=False))
-    assert ("earlier release" in capsys.readouterr().err) is warns

@@ -71,10 +71,3 @@ def test_a_ca_and_a_request_of_openssl_are_signed_as_it_did(tmp_path, ca_key):
     assert described(old, "x509 -in new.crt") == described(old, "x509 -in host.crt")
     same = "-noout -pubkey -ext subjectKeyIdentifier,authorityKeyIdentifier"
     assert openssl(old, f"x509 -in new.crt {same}") == openssl(old, f"x509 -in host.crt {same}")
-
-
-def test_a_host_that_a_member_of_an_earlier_release_admits_is_signed_there(tmp_path):
-    old, layout = set_up_by_openssl(tmp_path / "old"), Layout(str(tmp_path / "new"))
-    host.Worker(layout).run([ca.request_certificate(layout, "db1")])
-    openssl(old, "x509 -req -in ../new/host.csr -CA ca.crt -CAkey ca.key -days 800 -extfile host.ext -out new.crt")
-    assert described(old, "x509 -in new.crt") == described(old, "x509 -in host.crt")

@@ -24,8 +24,6 @@ def failed(subject, work, ago=0, **more):
         (failed("script", "on_start", ago=4000), [], ["script b"]),
         (failed("task", "certificate"), ["task b"], []),
         (failed("optional task", "analyze"), [], ["task b"]),
-        (failed("task", "analyze"), [], []),  # as an earlier release reports a locked table
-        (failed("task", "etcd leader"), [], []),
         (failed("job", "reinitialize"), [], ["job b"]),
         (failed("job", "reinitialize", ago=4000), [], []),
         (failed("method", "wal_g"), [], ["job b"]),

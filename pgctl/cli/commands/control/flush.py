@@ -166,8 +166,8 @@ def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_par
     scope = cluster.scope
     is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
     answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
-    # Patroni and earlier releases know only of scheduled requests. If the switchover is under way, they either delete the
-    # request without regard to its progress (200), or do not find it (404).
+    # Patroni knows only of scheduled requests. If the switchover is under way, it either deletes the request without regard
+    # to its progress (200), or does not find it (404).
     if answer is not None:
         is_deleted_unconfirmed = is_under_way and answer.status == 200 and answer.answer is not ApiAnswer.WITHDRAWN
         is_overlooked = is_under_way and answer.status == 404

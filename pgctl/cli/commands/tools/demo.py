@@ -1,7 +1,7 @@
 """`pgctl demo`: a cluster on this host, to try pgctl. Needs PostgreSQL and nothing else.
 
 A demo's *plan* has its members, ports and passwords, and is kept in its directory. The *supervisor* is a separate process
-that runs the DCS and the agents. *Orphans* are processes that the supervisor of an earlier release has left running.
+that runs the DCS and the agents.
 """
 
 import os
@@ -26,7 +26,6 @@ from pgctl.config import load, privileges
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import signals
-from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 
 _STARTUP_TIMEOUT = 120.0
@@ -109,11 +108,7 @@ def start(location: DemoLocation, nodes: int | None, dcs: str | None, *, detach:
         if not detach:
             _watch(earlier_plan, location, "Ctrl-C leaves the demo running.")
         return ExitCode.DONE
-    if earlier_plan:
-        supervisor.stop_orphans(earlier_plan, SystemClock())
-        demo_plan = plan.refresh(earlier_plan)
-    else:
-        demo_plan = plan.new(location.directory, nodes or 3, dcs or "sqlite")
+    demo_plan = plan.refresh(earlier_plan) if earlier_plan else plan.new(location.directory, nodes or 3, dcs or "sqlite")
     click.echo(f"{'Continuing' if earlier_plan else 'Building'} {len(demo_plan.nodes)} members in {demo_plan.directory}")
     files.write_all(demo_plan)
     return _launch(demo_plan, location, detach)
@@ -244,8 +239,7 @@ def stop(location: DemoLocation) -> ExitCode:
             with suppress(ProcessLookupError):
                 os.kill(supervisor_pid, signal.SIGTERM)
             files.wait_for_end(location.directory)
-        if demo_plan := files.read_plan(location.directory):
-            supervisor.stop_orphans(demo_plan, SystemClock())
+        demo_plan = files.read_plan(location.directory)
     if demo_plan and location.user_file:
         # The user's file may have another owner than the demo, so root acts as that file's owner here.
         with privileges.acting_for(privileges.nearest_existing(location.user_file)):
@@ -257,7 +251,7 @@ def stop(location: DemoLocation) -> ExitCode:
 def status(location: DemoLocation) -> ExitCode:
     """Prints whether the demo runs. Returns 1 if it does not."""
     with _acting_as_owner(location):
-        is_running = files.supervisor_pid(location.directory) or files.recorded_processes(location.directory)
+        is_running = files.supervisor_pid(location.directory)
         demo_plan = files.read_plan(location.directory)
     if demo_plan is None:
         click.echo(f"There is no demo in {location.directory}.")

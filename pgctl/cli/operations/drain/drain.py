@@ -127,13 +127,12 @@ def _require_drain_support(context: CommandContext, reading: Reading, name: str)
         return
     if answer is None or not answer.answered:
         raise RequestRefused(refusal, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
+    if runs_patroni:
+        hint = "Set the tags nofailover, nosync and noloadbalance in its file and reload it, or update its agent."
+        raise RequestRefused(refusal, detail="it runs Patroni, which does not know drains", hint=hint)
     # A dry run asks the agent. `beside` names the members that this command knows to be drained already.
     request = BeginDrain(name, seconds=1, beside=tuple(cluster.drains), dry_run=True)  # the duration does not matter
     result = member_operations.call(context, reading.picture.members[name].member, operations.BEGIN_DRAIN, request)
-    if runs_patroni or result.is_unsupported:
-        program = "Patroni" if runs_patroni else "an older release of pgctl"
-        hint = "Set the tags nofailover, nosync and noloadbalance in its file and reload it, or update its agent."
-        raise RequestRefused(refusal, detail=f"it runs {program}, which does not know drains", hint=hint)
     if result.status != DRAINS_CHANGED:  # that only says that another drain has just begun
         drain_marks.require_done(result, refusal)
 

@@ -270,7 +270,7 @@ class SendClientsAway(DrainStep):
             cut_pids=self.departure.cut_pids.union(clients.cut),
         )
         if grace_began_at is None:  # a load balancer may still send clients
-            awaited = f"the load balancer at {show_list(clients.balancers or ())}"
+            awaited = f"the load balancer at {show_list(clients.balancers)}"
             note = f"waiting until {awaited} has noticed"
             deadline = began_at + _LOAD_BALANCER_TIMEOUT
         elif clients.left:
@@ -286,8 +286,6 @@ class SendClientsAway(DrainStep):
     def _warnings(self, departure: Departure) -> Iterator[str]:
         """Yields a warning for each way in which clients have lost work, or still may."""
         clients = departure.clients
-        if clients.balancers is None:
-            yield f"the agent of {self.name} is too old to observe load balancers: they may still send readers"
         if departure.cut_pids:
             yield (
                 f"{self._describe_transactions(len(departure.cut_pids))} outlasted the connection, "

@@ -398,7 +398,7 @@ class RestartServer(Step[Turn]):
     def _repeat_if_limit_pending(self, seen: Observation) -> Again | Turn | None:
         """Repeats the request while a lowered limit is still pending, or returns None if none is.
 
-        An agent of an earlier release answers that nothing is pending when it has yet to replay the limit.
+        An agent refuses the restart while its server has yet to replay the limit, which it may have done by now.
         """
         name = self.member.name
         has_later_turn = name in self.later

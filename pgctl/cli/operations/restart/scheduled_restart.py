@@ -24,7 +24,7 @@ class ScheduleRestart(RestartServer):
     """This step schedules one member's restart.
 
     When the time has come, the member's agent waits for the members that go before it, and checks the conditions itself.
-    The request's field `in_turn` asks for that waiting. Patroni and earlier releases of pgctl reject the field.
+    The request's field `in_turn` asks for that waiting. Patroni rejects the field.
     """
 
     def change(self, seen: Observation) -> Change:

@@ -47,8 +47,6 @@ class _Findings(NamedTuple):
     newcomer: Newcomer
     obstacles: Sequence[Obstacle]
     preparation_steps: tuple[Step, ...]
-    knows_needs: bool
-    """False if the sponsor runs an earlier release, which does not report the cluster's needs. Some checks must wait."""
 
 
 @options.command("join")
@@ -116,16 +114,14 @@ def join(
         this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
         own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(sponsor)
         newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
-        needs: Needs | None
         if earlier_config:
             next_host.refuse_other_cluster(sponsor, parsed_token, earlier_config, hosts.LAYOUT, context.clock)
             newcomer = _read_configured_newcomer(earlier_config, newcomer, name, address)
             needs = admission.needs_in(earlier_config, hosts.LAYOUT)
         else:
             needs = contact.ask_needs(sponsor, parsed_token, hosts.LAYOUT, context.clock, witness=witness)
-        # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
-        found_obstacles, steps = _check_and_plan(this_host, needs or Needs(etcd=witness), newcomer, sponsor, ignored)
-        return _Findings(this_host, newcomer, found_obstacles, preparation_steps=steps, knows_needs=needs is not None)
+        found_obstacles, steps = _check_and_plan(this_host, needs, newcomer, sponsor, ignored)
+        return _Findings(this_host, newcomer, found_obstacles, preparation_steps=steps)
 
     if dry_run:
         _print_dry_run(context, examine(), sponsor, host_placement)
@@ -133,7 +129,7 @@ def join(
     findings = consent.obtain(context, partial(_propose, examine, earlier_config), force=yes, ask=consent.ask_with_steps)
     newcomer = findings.newcomer
     with context.outbox.carrying_out("the join of this host"):
-        config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
+        config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token)
         _start_etcd_and_agent(context, config_text, findings.this_host, newcomer, sponsor, host_placement)
     if not newcomer.witness:
         outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
@@ -157,12 +153,7 @@ def _propose(examine: Callable[[], _Findings], earlier_config: str | None) -> Pr
 
 
 def _prepare_host(
-    context: CommandContext,
-    findings: _Findings,
-    earlier_config: str | None,
-    sponsor: str,
-    token: tuple[str, str],
-    ignored: tuple[str, ...],
+    context: CommandContext, findings: _Findings, earlier_config: str | None, sponsor: str, token: tuple[str, str]
 ) -> str:
     """Runs the preparation steps, and returns the agent's configuration, which a first run fetches from the sponsor."""
     layout = hosts.LAYOUT
@@ -175,11 +166,6 @@ def _prepare_host(
     config_text = next_host.fetch_files(
         sponsor, token, findings.newcomer, this_host, layout, context.clock, hosts.outlet(context)
     )
-    if not findings.knows_needs:
-        # A sponsor of an earlier release shows its configuration only to a host that it has admitted. So check again.
-        needs = admission.needs_in(config_text, layout)
-        found_obstacles, steps = _check_and_plan(this_host, needs, findings.newcomer, sponsor, ignored)
-        hosts.refuse_obstacles(found_obstacles, f"it has got only its certificates in {layout.directory}")
     hosts.run_steps(context, (*steps, File(layout.configuration, config_text)))
     return config_text
 
@@ -318,8 +304,6 @@ def _print_dry_run(context: CommandContext, findings: _Findings, sponsor: str, h
     """Prints the steps of the real run, and then fails if the host has obstacles."""
     preparation_steps = (*plan.begin(findings.this_host), *findings.preparation_steps)
     _print_plan(context, findings.newcomer, sponsor, host_placement, preparation_steps)
-    if not findings.knows_needs:
-        context.warn(f"{sponsor} runs an earlier release, so data, ports and programs are checked only in the real run")
     hosts.end_dry_run(context, findings.obstacles)
 
 

@@ -41,18 +41,18 @@ def reports(cluster: FakeCluster, name: str, **own: object) -> None:
 
 
 def updated(cluster: FakeCluster, *names: str, problem: str = "") -> list[str]:
-    """These agents run 1.0.0 beside an installed 1.1.0; the list fills with those that restart."""
+    """These agents run 1.0.1 beside an installed 1.1.0; the list fills with those that restart."""
     done: list[str] = []
     for name in names:
 
         def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
-            running = "1.1.0" if name in done else "1.0.0"
+            running = "1.1.0" if name in done else "1.0.1"
             if not body.get("dry_run"):
                 done.append(name)
                 reports(cluster, name, version="1.1.0", installed="1.1.0")
             return 200, AgentRelease(running, "1.1.0", problem)._asdict()
 
-        reports(cluster, name, version="1.0.0", installed="1.1.0")
+        reports(cluster, name, version="1.0.1", installed="1.1.0")
         cluster.agent(name).answers["POST", "/restart-agent"] = answer
     return done
 

@@ -20,16 +20,14 @@ def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCl
     reports(prod, "a", version="1.1.0", installed="1.1.0")
     assert "Update:" not in prod.run("status").stdout
     reports(prod, "a", version="1.1.0", installed="1.1.0", new_binaries=True)
-    reports(prod, "b", version="1.0.0", installed="1.1.0")
-    reports(prod, "c", version="0.1.0")
+    reports(prod, "b", version="1.0.1", installed="1.1.0")
     shown = prod.run("status")
     said = " ".join(shown.stdout.split())
     assert shown.exit_code == 0, said
-    assert "the agent of b still runs pgctl 1.0.0, and 1.1.0 is installed: pgctl upgrade prod" in said
-    assert f"the agent of c still runs pgctl 0.1.0, and this is {pgctl.__version__}" in said
+    assert "the agent of b still runs pgctl 1.0.1, and 1.1.0 is installed" in said and "pgctl upgrade prod" in said
     assert "the server of a still runs binaries that an update has replaced" in said
-    reports(prod, "c", version="1.0.0", installed="1.1.0")
-    assert "the agents of b and c still run pgctl 1.0.0" in prod.run("status").stdout
+    reports(prod, "c", version="1.0.1", installed="1.1.0")
+    assert "the agents of b and c still run pgctl 1.0.1" in prod.run("status").stdout
 
 
 def test_an_update_waits_for_members_that_are_down(prod: FakeCluster) -> None:
@@ -42,7 +40,7 @@ def test_an_update_waits_for_members_that_are_down(prod: FakeCluster) -> None:
 
 
 def test_an_update_waits_for_the_end_of_a_rollback(prod: FakeCluster) -> None:
-    reports(prod, "a", version="1.0.0", installed="1.1.0")
+    reports(prod, "a", version="1.0.1", installed="1.1.0")
     prod.put("upgrade", {"to": 17, "way": "live", "step": "done", "leader": "b", "first": "a", "back": "b", "former": 15})
     said = " ".join(prod.run("status").stdout.split())
     assert "give up the rollback with `pgctl upgrade prod --finish`, and then restart the agents" in said
@@ -50,7 +48,7 @@ def test_an_update_waits_for_the_end_of_a_rollback(prod: FakeCluster) -> None:
 
 @pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
 def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obstacle: str) -> None:
-    reports(prod, "a", version="1.0.0", installed="1.1.0", new_binaries=True)
+    reports(prod, "a", version="1.0.1", installed="1.1.0", new_binaries=True)
     if obstacle == "Patroni":
         answers = prod.agent("b").answers
         status = {name: value for name, value in answers["GET", "/patroni"][1].items() if name != "pgctl"}
@@ -67,7 +65,7 @@ def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obs
 @pytest.mark.parametrize("replaced", [True, False])
 def test_a_standby_that_cannot_reconnect_after_an_update_is_restarted_and_not_cloned(prod: FakeCluster, replaced) -> None:
     prod.member("b", replication_state="in archive recovery")
-    reports(prod, "b", version="1.0.0", new_binaries=replaced)
+    reports(prod, "b", version="1.0.1", new_binaries=replaced)
     said = " ".join(prod.run("status").stdout.split())
     assert ("pgctl restart prod b" in said, "reinit" in said) == (replaced, False), said
 
@@ -93,7 +91,7 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
     installed(prod)
     done = updated(prod, "b", problem="its unit lacks Restart=always")
     result = prod.run("upgrade", "--force")
-    assert not done and "b: the agent runs pgctl 1.0.0" in result.stdout and "lacks Restart=always" in result.stdout
+    assert not done and "b: the agent runs pgctl 1.0.1" in result.stdout and "lacks Restart=always" in result.stdout
 
 
 def test_an_agent_that_does_not_know_the_request_to_restart_is_named_and_left_running(prod: FakeCluster) -> None:
