@@ -277,6 +277,8 @@ CHECKS = (
           members.server_versions, needs="server_version"),
     Check("server-bugs", _WARNING, "They are rare, and can spoil a failover.", needing_dcs(server_bugs.known_bugs),
           needs="server_version"),
+    Check("unsupported-agent", _ERROR, "A failover may lose commits, and commands may misread its answers.",
+          members.unsupported_agents, _RISK),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions, needs="state"),
     Check("settings", _WARNING, "It has no effect, or not the one that was meant.", needing_dcs(cluster.settings_errors)),
 )  # fmt: skip

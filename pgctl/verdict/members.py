@@ -1,5 +1,6 @@
 """These checks read the members' answers: their reachability, roles, clocks, replay, disks and versions. They do no I/O."""
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -18,7 +19,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_bool, show_bytes, show_duration, show_list, show_moment, show_version
 from pgctl.verdict import trials
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
 
 MAX_CLOCK_SKEW_S = 5.0
@@ -32,6 +33,9 @@ NORMAL_REPLAY_LAG_S = 300.0
 """A busy standby normally stays below at least one of these two lags."""
 _INSTALL_NEWEST_AND_THEN = "install the newest version on every host, and then"
 _FINISH_MIGRATION = "finish the move between Patroni and pgctl-agent on the other hosts, the leader's last"
+_LAST_RELEASE = "ae2f61ff"
+_LAST_RELEASE_AT = "20270105134605"
+"""The time of that commit, as the version of a build has it (scripts/build_backend.py)."""
 
 _OLDEST_TRANSACTIONS = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
@@ -297,11 +301,31 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
     )
 
 
+def unsupported_agents(reading: Reading) -> Iterator[Finding]:
+    """Reports the agents from before the last release, beside which this one does not work."""
+    for answer in reading.answers:
+        if _precedes_last_release(version := answer.report.pgctl_version or ""):
+            yield Finding(
+                f"the agent of {answer.name} is too old for this pgctl",
+                f"it runs {version}, a build from before the release {_LAST_RELEASE}",
+                f"update it to {_LAST_RELEASE} first, as docs/reference/upgrade-notes.md says",
+                answer.name,
+            )
+
+
+def _precedes_last_release(version: str) -> bool:
+    """Returns False also if the version does not tell, as that of an editable installation."""
+    if build := re.match(r"1\.0\.1\.dev(2[0-9]{13})\+", version):
+        return build[1] < _LAST_RELEASE_AT
+    return version.startswith(("0.", "1.0.0"))
+
+
 def agent_versions(reading: Reading) -> Iterator[Finding]:
     """Reports agents with different programs or versions."""
     mixes_patroni_and_pgctl = len({answer.patroni for answer in reading.answers if answer.software}) > 1
     remedy = _FINISH_MIGRATION if mixes_patroni_and_pgctl else f"{_INSTALL_NEWEST_AND_THEN} {reading.how_to_update_agents()}"
-    return _differing_versions(reading, "agents", lambda answer: answer.software, remedy)
+    for finding in _differing_versions(reading, "agents", lambda answer: answer.software, remedy):
+        yield finding._replace(follows=(("unsupported-agent", ANY_MEMBER),))
 
 
 def _differing_versions(

@@ -380,13 +380,14 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "server-version": (read(body={name: {"server_version": 170006 if name == "db3" else 170005} for name in NAMES}),),
     "outdated-proxy": (on("db3", replaced_proxies=["pgbouncer"]),),
     "outdated-server": (on("db3", new_binaries=True),),
+    "unsupported-agent": (on("db3", version="1.0.1.dev20261230232455+gca0419b0"),),
     "agent-version": (
         read(
-            own={name: {"version": "1.0.1" if name == "db3" else "1.0.0"} for name in NAMES},
+            own={name: {"version": "1.0.2" if name == "db3" else "1.0.1"} for name in NAMES},
             body={name: {"patroni": {"version": "4.1.0"}} for name in NAMES},
         ),
     ),
-    "outdated-agent": (on("db3", version="1.0.0", installed="1.0.1"),),
+    "outdated-agent": (on("db3", version="1.0.1", installed="1.0.2"),),
     "settings": (read(cluster(config={"loop_wiat": 3})),),
     "local-settings": (
         host(faults=(Problem("bootstrap.ttl", "has no effect here: it belongs to bootstrap.dcs", error=False),)),

@@ -203,6 +203,23 @@ def test_versions_apart(prod: FakeCluster, fields: Mapping[str, object], check: 
     assert "on a, b" in rows[check]["evidence"] and "on c" in rows[check]["evidence"]
 
 
+@pytest.mark.parametrize(
+    ("version", "check"),
+    [
+        ("0.1.0", "unsupported-agent c"),
+        ("1.0.0", "unsupported-agent c"),
+        ("1.0.1.dev20270105134604+gca0419b0", "unsupported-agent c"),
+        ("1.0.1.dev20270105134605+gae2f61ff", "agent-version"),
+        ("1.0.1.dev19700101000000+copy3fa2c1", "agent-version"),  # a copy whose files have lost their times
+        ("1.0.1.dev0", "agent-version"),
+        ("1.0.1", "agent-version"),
+    ],
+)
+def test_an_agent_from_before_the_last_release_is_one_finding(prod: FakeCluster, version: str, check: str) -> None:
+    answers(prod, "c", pgctl={"version": version, "installed": version})
+    assert found(prod).keys() == {check}
+
+
 def test_disks_archive_and_rewind(prod: FakeCluster) -> None:
     answers(prod, "a", pgctl={"disk": {"data": {"free": 50, "total": 100}, "pg_wal": {"free": 4, "total": 100}}})
     answers(prod, "b", pgctl={"disk": {"data": {"free": 10, "total": 100}}, "can_rewind": False})
