@@ -21,10 +21,11 @@ def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCl
     assert "Update:" not in prod.run("status").stdout
     reports(prod, "a", version="1.1.0", installed="1.1.0", new_binaries=True)
     reports(prod, "b", version="1.0.1", installed="1.1.0")
+    reports(prod, "c", version="1.1.0", installed="1.1.0")
     shown = prod.run("status")
     said = " ".join(shown.stdout.split())
     assert shown.exit_code == 0, said
-    assert "the agent of b still runs pgctl 1.0.1, and 1.1.0 is installed" in said and "pgctl upgrade prod" in said
+    assert "the agent of b still runs pgctl 1.0.1, and 1.1.0 is installed: pgctl upgrade prod" in said
     assert "the server of a still runs binaries that an update has replaced" in said
     reports(prod, "c", version="1.0.1", installed="1.1.0")
     assert "the agents of b and c still run pgctl 1.0.1" in prod.run("status").stdout
