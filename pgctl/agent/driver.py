@@ -25,7 +25,7 @@ from typing import Any, TypeVar
 from pgctl.agent import lanes, leadership, store_writes
 from pgctl.agent.services import Services
 from pgctl.agent.workers.timed_calls import StillRunning, TimedCalls
-from pgctl.ha.lease import leader_records
+from pgctl.ha.outage import leader_records
 from pgctl.ha.types.effects import (
     APPLIED,
     Answer,

@@ -5,7 +5,7 @@ import logging
 from pgctl.agent import exit_switchover, name_check
 from pgctl.agent.driver import Driver
 from pgctl.agent.services import Services
-from pgctl.ha.lease import resumption
+from pgctl.ha.outage import resumption
 from pgctl.ha.types.effects import ReadServer, TryWrite
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds

@@ -7,7 +7,7 @@ Such a program leaves a trace: it replaces postgresql.conf (`last_manager`). The
 overwrites that trace, so a start that is aborted at any point leaves the next agent the same evidence.
 
 The premise is that such a program writes postgresql.conf. If the host loses power before it has, or if the file cannot be
-written, only the other members' checksums and WAL show that a record is outdated (`ha.lease.resumption`).
+written, only the other members' checksums and WAL show that a record is outdated (`ha.outage.resumption`).
 """
 
 from pgctl.agent.services import Services

@@ -12,13 +12,14 @@ from pgctl.ha import decide, irreversible, readings, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import succession, superseded, vote
 from pgctl.ha.failover.superseded import UnansweredWrite
-from pgctl.ha.lease import early_loss, failsafe, failsafe_service, leader_records, unwritable_dcs
+from pgctl.ha.lease import early_loss, failsafe
 from pgctl.ha.lease.failsafe import Topology
-from pgctl.ha.lease.resumption import RefusedRound
-from pgctl.ha.lease.unwritable_dcs import Writes
+from pgctl.ha.outage import failsafe_service, leader_records, unwritable_dcs
+from pgctl.ha.outage.resumption import RefusedRound
+from pgctl.ha.outage.unwritable_dcs import Writes
+from pgctl.ha.remembered.retries import LockRefusals
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, yielding
 from pgctl.ha.reporting.callbacks import Notified
-from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.slots import gaps
 from pgctl.ha.sync import next_step

@@ -10,9 +10,9 @@ from dataclasses import replace
 from pgctl.ha import irreversible
 from pgctl.ha.actions import data, standby_cluster
 from pgctl.ha.failover import crash_recovery, serving, succession, superseded
-from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import AWAITING_PREDECESSOR, INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook

@@ -8,9 +8,10 @@ An automatic election has no such function. Any member that it asks may have mor
 """
 
 from pgctl.ha.facts import leadership
-from pgctl.ha.failover import candidates, crash_recovery, giving_way, switchover, takeover, vacancy
+from pgctl.ha.failover import candidates, crash_recovery, giving_way, switchover, takeover
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import ReadView
 

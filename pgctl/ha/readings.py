@@ -22,16 +22,18 @@ from pgctl.ha.failover import (
     failover_requests,
     giving_way,
     preferred,
+    reset_guard,
     serving,
     succession,
     switchover,
     vote,
 )
-from pgctl.ha.failover.vacancy import Vacancy
-from pgctl.ha.lease import failsafe, failsafe_service, resumption
-from pgctl.ha.replication import divergence, outdated_dcs, own_data, remote_primary, reset_guard, upstreams
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import failsafe_service, resumption
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
+from pgctl.ha.replication import divergence, outdated_dcs, own_data, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import host_loss

@@ -7,10 +7,12 @@ it, and an *observer* that updates this part.
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pgctl.ha import irreversible, retries
+from pgctl.ha import irreversible
 from pgctl.ha.facts import creation
-from pgctl.ha.failover import crash_recovery, failover_requests, last_primary, preferred, serving, superseded, vacancy
-from pgctl.ha.lease import early_loss, failsafe, failsafe_handover, failsafe_service
+from pgctl.ha.failover import crash_recovery, failover_requests, last_primary, preferred, serving, superseded
+from pgctl.ha.lease import early_loss, failsafe
+from pgctl.ha.outage import failsafe_handover, failsafe_service
+from pgctl.ha.remembered import retries, vacancy
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import awaited_standbys, gaps, logical_slots, lost_slots, unknown_slots, wanted_slots

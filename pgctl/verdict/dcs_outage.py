@@ -1,7 +1,7 @@
 """These checks say how writes fare while the leader has no DCS, and how to get them back. They do no I/O.
 
 In failsafe mode a primary continues while every member promises not to take over. Once it has stopped, the last leader
-*resumes* if every member vouches that there was no other leader since (`ha.lease.resumption`). An attempt to resume gets
+*resumes* if every member vouches that there was no other leader since (`ha.outage.resumption`). An attempt to resume gets
 promises even if it fails, so a standby's promise does not prove that a primary runs.
 """
 

@@ -4,8 +4,8 @@ from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, readings
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs as j

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from pgctl.ha import update_memory
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
-from pgctl.ha.retries import Retries
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects

@@ -23,7 +23,7 @@ followed a                                     after `server`: this agent has co
 
 from dataclasses import replace
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication.outdated_dcs import OutdatedLock
 from pgctl.ha.replication.replay_progress import Standstill
 from pgctl.ha.replication.upstreams import LastUpstream

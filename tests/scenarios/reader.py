@@ -91,13 +91,13 @@ from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.failover_requests import DueRequest, Handover
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.serving import Serving
-from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.lease.early_loss import LeaderLease
+from pgctl.ha.remembered.retries import LockRefusals, Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication.foreign_timeline import ForeignTimeline
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
-from pgctl.ha.retries import LockRefusals, Retries
 from pgctl.ha.slots.logical_slots import CopiedSlots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.candidates import AddedCandidate

@@ -12,7 +12,7 @@ from pgctl.agent.rulebook import RULES
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha import decide
 from pgctl.ha.failover import candidates
-from pgctl.ha.lease import failsafe_handover
+from pgctl.ha.outage import failsafe_handover
 from pgctl.ha.requests import acceptance
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease, ReleaseLease, StartJob

@@ -7,7 +7,7 @@ import pytest
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide
 from pgctl.ha.failover import succession
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.types.effects import HoldLease

@@ -15,7 +15,7 @@ from unittest.mock import patch
 from pgctl.agent.api import status as api_status
 from pgctl.dcs import keys
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.ha.lease import leader_records
+from pgctl.ha.outage import leader_records
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, Restart
 from pgctl.model.members.member import State

@@ -15,8 +15,8 @@ from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import foreign_timeline
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import gaps
 from pgctl.ha.sync import namesakes
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync

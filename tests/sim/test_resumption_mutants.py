@@ -1,4 +1,4 @@
-"""A history notices when a condition of `ha.lease.resumption` is missing, or a remedy of `failsafe_service`.
+"""A history notices when a condition of `ha.outage.resumption` is missing, or a remedy of `failsafe_service`.
 
 In all of them a is the leader. The numbers are those of the proof.
 """
@@ -13,7 +13,8 @@ from pgctl.agent.driver import Driver
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.dcs.store import Applied
 from pgctl.ha.failover import candidates
-from pgctl.ha.lease import failsafe, failsafe_service, leader_records, resumption
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import failsafe_service, leader_records, resumption
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import HoldLease, Resign, WriteFailsafe, WriteSync
 from pgctl.model.failover import election

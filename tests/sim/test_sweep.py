@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.failover import succession, vacancy
+from pgctl.ha.failover import succession
+from pgctl.ha.remembered import vacancy
 from tests.sim import sweep
 from tests.sim.checkers import Finding, Result
 from tests.sim.history import run

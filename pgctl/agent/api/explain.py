@@ -4,12 +4,12 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.tasks import NEVER, TaskState
-from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
 from pgctl.ha.reporting.own_events import OwnEvents
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.reports.explanation import DataVerdict, Explanation, SkippedRule, TaskReport
 from pgctl.primitives.units import Instant

@@ -14,7 +14,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import serving
-from pgctl.ha.retries import Retries
+from pgctl.ha.remembered.retries import Retries
 from pgctl.model.features.backups import BackupState, Ordinal
 from pgctl.model.members.member import Role, State
 from pgctl.model.reports.etcd_status import largest_database_size

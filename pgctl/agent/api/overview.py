@@ -17,7 +17,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.explain import explain
 from pgctl.agent.api.members import MemberPoll, answered, last_known_cluster
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.event_history import event_text
 from pgctl.model.event_history.events import EventKind, Reported

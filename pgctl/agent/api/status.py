@@ -9,9 +9,11 @@ import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha import irreversible
-from pgctl.ha.failover import awaited, candidates, emptied_dcs, serving, succession, vote
+from pgctl.ha.failover import awaited, candidates, serving, succession, vote
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.lease import failsafe, failsafe_handover, failsafe_service, resumption, unwritable_dcs
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import failsafe_handover, failsafe_service, resumption, unwritable_dcs
+from pgctl.ha.remembered import emptied_dcs
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.slots import gaps, slot_changes, wanted_slots
 from pgctl.ha.sync import first_checkpoint, slow

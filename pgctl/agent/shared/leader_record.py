@@ -1,4 +1,4 @@
-"""Keeps this member's leader record, in memory and in its data directory (`ha.lease.resumption`).
+"""Keeps this member's leader record, in memory and in its data directory (`ha.outage.resumption`).
 
 Invariant: the file never holds a record that the memory lacks, because the next agent would vouch by it. So the memory gets
 a record before the file does, and loses it afterwards.

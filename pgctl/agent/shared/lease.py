@@ -129,7 +129,7 @@ class SharedLease:
             return self._lease
 
     def hold_without_dcs(self, deadline: Instant, margin: float, *, inherited: bool = False) -> None:
-        """Begins a leadership in failsafe mode, which does not continue a lease of this agent (`ha.lease.resumption`)."""
+        """Begins a leadership in failsafe mode, which does not continue a lease of this agent (`ha.outage.resumption`)."""
         with self._lock:
             self._token += 1
             session = self._session or None

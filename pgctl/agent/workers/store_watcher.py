@@ -13,7 +13,7 @@ from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.failover import failover_requests
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import Decision, JobState, View
 from pgctl.model.stored.cluster import Revision

@@ -12,8 +12,8 @@ from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.facts.creation import Creation
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import DeleteInitialize, Quit, StartJob, WriteInitialize
 from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.memory import Memory

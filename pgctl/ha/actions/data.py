@@ -12,8 +12,8 @@ from pgctl.ha import irreversible
 from pgctl.ha.actions import reconcile, server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan

@@ -12,9 +12,10 @@ from pgctl.ha.actions import reconcile, server_jobs, sync, waiting
 from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.lease import failsafe, failsafe_handover, failsafe_service, resumption
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import failsafe_handover, failsafe_service, resumption
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import own_data, upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, slot_changes
 from pgctl.ha.types.effects import (
     AskMembers,
@@ -120,7 +121,7 @@ def report_promise(view: ReadView) -> Plan:
     return replace(reconcile.standby_routine(view), reason=reason, wake_in=wake_in)
 
 
-# --- getting writes back: see `lease.failsafe_service` and `lease.resumption` ----------------------------------
+# --- getting writes back: see `outage.failsafe_service` and `outage.resumption` ----------------------------------
 
 
 def follow_leader(view: View) -> Plan:
@@ -170,7 +171,7 @@ def await_resumption(view: View) -> Plan:
     )
 
 
-# --- handing over: see `lease.failsafe_handover` -------------------------------------------------------------------
+# --- handing over: see `outage.failsafe_handover` -------------------------------------------------------------------
 
 
 def stop_for_candidate(view: View) -> Plan:

@@ -14,9 +14,9 @@ from pgctl.ha.actions import sync as sync_actions
 from pgctl.ha.failover import awaited, failover_requests, giving_way, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync.candidates import UnreachableStandbys

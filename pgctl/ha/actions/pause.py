@@ -11,8 +11,8 @@ from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, failover_requests, switchover
-from pgctl.ha.replication import divergence, reset_guard
+from pgctl.ha.failover import candidates, failover_requests, reset_guard, switchover
+from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan

@@ -10,10 +10,11 @@ from dataclasses import replace
 from pgctl.ha import irreversible
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
-from pgctl.ha.failover import emptied_dcs, failover_requests, vote
+from pgctl.ha.failover import failover_requests, reset_guard, vote
 from pgctl.ha.lease import failsafe
 from pgctl.ha.lease.failsafe import Topology
-from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, reset_guard, upstreams
+from pgctl.ha.remembered import emptied_dcs
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots

@@ -8,9 +8,10 @@ from dataclasses import replace
 
 from pgctl.ha.actions import reconcile, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
-from pgctl.ha.failover import failover_requests, switchover
-from pgctl.ha.lease import failsafe, unwritable_dcs
-from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard, upstreams
+from pgctl.ha.failover import failover_requests, reset_guard, switchover
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import unwritable_dcs
+from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CancelJob, StartJob

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead, reconcile, waiting
 from pgctl.ha.failover import awaited, candidates, catch_up, takeover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.effects import EndReplayBlockers

@@ -12,10 +12,10 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import failover_requests, superseded, takeover
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import callbacks, member_key
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import (
     HoldLease,
     ReleaseLease,

@@ -17,7 +17,7 @@ Numbers that another cluster has used in the backup repository are skipped too, 
 
 from dataclasses import replace
 
-from pgctl.ha.failover import vacancy
+from pgctl.ha.remembered import vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.slots import gaps
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob, WriteUpgrade

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.actions import reconcile
-from pgctl.ha.retries import Retries, next_attempt_at, why_waiting
+from pgctl.ha.remembered.retries import Retries, next_attempt_at, why_waiting
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase

@@ -5,10 +5,11 @@ other members *go first*: they get some time to take over, before this member ma
 """
 
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import crash_recovery, takeover, vacancy
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.failover import crash_recovery, takeover
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.members.member import Role, State

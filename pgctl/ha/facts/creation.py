@@ -7,7 +7,7 @@ The key `initialize` in the DCS shows how far that is. It is absent at first. A 
 from typing import NamedTuple
 
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import vacancy
+from pgctl.ha.remembered import vacancy
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.members.member import Member, Role, State, state_phrase

@@ -1,6 +1,6 @@
-"""These facts are about getting writes back while the DCS is away (`lease.resumption`, `lease.failsafe_service`)."""
+"""These facts are about getting writes back while the DCS is away (`outage.resumption`, `outage.failsafe_service`)."""
 
-from pgctl.ha.lease import failsafe_service, resumption
+from pgctl.ha.outage import failsafe_service, resumption
 from pgctl.ha.replication import divergence
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View

@@ -1,7 +1,7 @@
-"""These facts are about a switchover or failover from a leader in failsafe mode (`lease.failsafe_handover`)."""
+"""These facts are about a switchover or failover from a leader in failsafe mode (`outage.failsafe_handover`)."""
 
 from pgctl.ha.failover import switchover
-from pgctl.ha.lease import failsafe_handover
+from pgctl.ha.outage import failsafe_handover
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.stored.failsafe import HandoverReport

@@ -19,11 +19,11 @@ from pgctl.ha.failover import (
     succession,
     switchover,
     takeover,
-    vacancy,
     vote,
 )
-from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion

@@ -9,10 +9,10 @@ A question that no rule asks directly is a plain function. Facts about other sub
 """
 
 from pgctl.ha.failover import crash_recovery, failover_requests, giving_way, serving, superseded
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.retries import Retries, next_attempt_at, why_waiting
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.retries import Retries, next_attempt_at, why_waiting
 from pgctl.ha.slots import logical_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release

@@ -29,9 +29,9 @@ from datetime import UTC, datetime
 
 from pgctl.ha.failover import candidates, crash_recovery, failover_requests, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import own_data
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.failover import data_assessment, election

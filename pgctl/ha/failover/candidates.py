@@ -13,9 +13,10 @@ before it acquires the lock. With asynchronous replication a rival has until a T
 
 from dataclasses import replace
 
-from pgctl.ha.failover import crash_recovery, emptied_dcs, failover_requests, serving, vacancy
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.failover import crash_recovery, failover_requests, serving
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered import emptied_dcs, vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical_slots

@@ -14,7 +14,7 @@ Streaming from another standby promises nothing to a client, so it needs no lock
 """
 
 from pgctl.ha.failover import candidates, succession, takeover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.model.failover import data_assessment, election

@@ -21,8 +21,8 @@ stopped server begins that replay again. So a promotion is given up only for a m
 
 from typing import NamedTuple
 
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import View
 from pgctl.model.reports.peer_status import PeerStatus

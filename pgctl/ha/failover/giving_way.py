@@ -8,8 +8,8 @@ recovery would keep, such as a commit or a replication slot, or if the next prim
 from pgctl.ha.failover import crash_recovery, takeover
 from pgctl.ha.failover.crash_recovery import MAX_CRASHES, MAX_STARTS, Downtime
 from pgctl.ha.failover.last_primary import LastPrimary
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import own_data
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
 from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
 from pgctl.model.failover import promotion_losses, sync_eligibility

@@ -24,10 +24,11 @@ import math
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover import candidates, failover_requests, vacancy
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.failover import candidates, failover_requests
 from pgctl.ha.lease import failsafe
 from pgctl.ha.lease.early_loss import LeaderLease
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.derived import derived

@@ -1,1 +1,1 @@
-"""This package decides for how long a leader may accept writes: by its lease in the DCS, or in failsafe mode."""
+"""This package decides for how long a lease lets a leader accept writes, and keeps the other members from taking over."""

@@ -61,8 +61,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.ha.failover import vacancy
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLease

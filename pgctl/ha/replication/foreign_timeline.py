@@ -25,7 +25,7 @@ There are two known limits:
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, was_read

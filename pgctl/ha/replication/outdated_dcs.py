@@ -19,7 +19,7 @@ Another member may remain the leader nevertheless, if its server was started on 
 the promotion answered. The cluster then continues with that leader, and the later data is set aside, never rewound.
 
 Nothing is written back here. The next leader writes all of these keys as it always does, and its timeline claim ends this
-state. A DCS without `/status` has lost all keys, which is another situation (`ha.failover.emptied_dcs`).
+state. A DCS without `/status` has lost all keys, which is another situation (`ha.remembered.emptied_dcs`).
 
 The premises are these. They are the operator's, and `docs/reference/data-safety.md` names them.
 

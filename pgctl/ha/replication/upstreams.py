@@ -10,9 +10,9 @@ reserves the number of the next timeline before its promotion.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.retries import Retries
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read

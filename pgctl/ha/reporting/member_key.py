@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 from pgctl.ha import irreversible
 from pgctl.ha.failover import serving, superseded
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import confirmed_wal, divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import gaps, logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow

@@ -19,13 +19,13 @@ from typing import NamedTuple
 
 from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.retries import StandbyCrashes
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.reporting import downtime, incidents, leader_loss
 from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.incidents import Incidents
 from pgctl.ha.reporting.leader_loss import LeaderLoss
-from pgctl.ha.retries import StandbyCrashes
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read

@@ -12,7 +12,7 @@ from pgctl.ha.actions import lead, reconcile, timeline_claim, waiting
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.failover import takeover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common, waits
 from pgctl.ha.types.effects import StartJob

@@ -11,8 +11,8 @@ situation, or under its first id if it has none for that situation.
 from pgctl.ha.actions import lead, reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.failover import superseded
+from pgctl.ha.remembered.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
 from pgctl.ha.replication import outdated_dcs
-from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
 from pgctl.ha.rules import outage, resigning, serving, waits
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease

@@ -1,4 +1,4 @@
-"""These guards get writes back while the leader lacks the DCS (`lease.failsafe_service`, `lease.resumption`)."""
+"""These guards get writes back while the leader lacks the DCS (`outage.failsafe_service`, `outage.resumption`)."""
 
 from pgctl.ha.actions import failsafe as actions
 from pgctl.ha.actions import server_jobs

@@ -9,21 +9,13 @@ import math
 
 from pgctl.ha import irreversible
 from pgctl.ha.facts import backup, cluster, creation, server
-from pgctl.ha.failover import (
-    awaited,
-    candidates,
-    catch_up,
-    failover_requests,
-    serving,
-    succession,
-    switchover,
-    takeover,
-    vacancy,
-)
+from pgctl.ha.failover import awaited, candidates, catch_up, failover_requests, serving, succession, switchover, takeover
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.lease import failsafe, resumption, unwritable_dcs
+from pgctl.ha.lease import failsafe
+from pgctl.ha.outage import resumption, unwritable_dcs
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.retries import next_attempt_at
 from pgctl.ha.replication import divergence, foreign_timeline, own_data
-from pgctl.ha.retries import next_attempt_at
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.view import ReadView, View

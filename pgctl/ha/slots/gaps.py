@@ -22,7 +22,7 @@ continues on a synchronous standby, if its own commits have waited for that.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.slots import awaited_standbys, logical_slots, lost_slots, unknown_slots, wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.model.members.member import State, slot_name

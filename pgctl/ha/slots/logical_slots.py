@@ -36,7 +36,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.slots import awaited_standbys, lost_slots, wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import ReadView, View, as_last_read

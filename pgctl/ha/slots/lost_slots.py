@@ -14,7 +14,7 @@ others too, because a consumer may have used the partner's slot of that name.
 
 from typing import NamedTuple
 
-from pgctl.ha.failover import emptied_dcs
+from pgctl.ha.remembered import emptied_dcs
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.view import ReadView, View, was_read

@@ -45,7 +45,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import fast_failover

@@ -261,7 +261,7 @@ class View:
     promise: Promise | None = None
     """This member's promise not to take over, made to a leader that cannot reach the DCS (failsafe mode)."""
     leader_record: LeaderRecord | None = None
-    """What this member keeps on its disk about the last leader (`lease.resumption`)."""
+    """What this member keeps on its disk about the last leader (`outage.resumption`)."""
     failsafe_answers: FailsafeAnswers | None = None
     """The members gave these answers to this leader, which cannot reach the DCS."""
     logical: LogicalResult | None = None

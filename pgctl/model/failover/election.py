@@ -64,9 +64,9 @@ class Election(NamedTuple):
     voters_reduced: bool = False
     """The election is held after the leader has taken the unreachable standbys out of its quorum."""
     resumable_leader: str | None = None
-    """The last leader, if it answers that it lacks the DCS, and may resume in failsafe mode (`ha.lease.resumption`)."""
+    """The last leader, if it answers that it lacks the DCS, and may resume in failsafe mode (`ha.outage.resumption`)."""
     doubts_over: bool = False
-    """The deadline for waits that rest on mere doubt has passed (`ha.failover.vacancy.doubt_left`)."""
+    """The deadline for waits that rest on mere doubt has passed (`ha.remembered.vacancy.doubt_left`)."""
 
 
 class Reason(Enum):
@@ -377,7 +377,7 @@ def _promise_blockers(election: Election, member: PeerStatus) -> Iterator[Blocke
 
 
 def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
-    """Returns the leader if it is asked to hand over while it lacks the DCS (`ha.lease.failsafe_handover`)."""
+    """Returns the leader if it is asked to hand over while it lacks the DCS (`ha.outage.failsafe_handover`)."""
     leader = election.leader
     return leader if election.request is not None and leader is not None and leader.failsafe is True else None
 

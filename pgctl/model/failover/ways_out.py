@@ -38,7 +38,7 @@ def prevent_resumption(cluster: Cluster) -> str | None:
     """Returns a sentence for an operator who replaces the leader while all members in `/failsafe` are stopped.
 
     None of them learns of that. So if they came back together without the DCS, their last leader would resume as a second
-    primary (`ha.lease.resumption`). Returns None if fewer than two are listed, because a leader alone never resumes.
+    primary (`ha.outage.resumption`). Returns None if fewer than two are listed, because a leader alone never resumes.
     """
     listed = sorted(cluster.failsafe_members)
     if len(listed) < 2:

@@ -69,7 +69,7 @@ class ServerConfig:
     standby: bool = True
     upstream: Upstream | None = None
     withheld: Upstream | None = None
-    """An upstream that is left out of the configuration for now, in maintenance mode (`ha.replication.reset_guard`).
+    """An upstream that is left out of the configuration for now, in maintenance mode (`ha.failover.reset_guard`).
 
     The agent must first compare the two servers' WAL, to rule out that pg_resetwal was run on the upstream. If the agent
     stops before that, it configures this upstream, because the standby would otherwise never connect.

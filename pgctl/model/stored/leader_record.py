@@ -1,6 +1,6 @@
 """The *leader record* is what a member keeps on its disk about the last leader, for an outage of the DCS. Pure.
 
-`ha.lease.resumption` has the proof that rests on it.
+`ha.outage.resumption` has the proof that rests on it.
 """
 
 import hashlib

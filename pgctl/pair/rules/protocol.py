@@ -83,7 +83,7 @@ from typing import NamedTuple
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import superseded
 from pgctl.ha.failover.superseded import GivenUpSwitch, UnansweredWrite
-from pgctl.ha.lease.unwritable_dcs import Writes
+from pgctl.ha.outage.unwritable_dcs import Writes
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.reports.partner import Report

@@ -10,7 +10,7 @@ has recent evidence is *cleared*. A cluster is *superseded* once the latest term
 from pgctl.ha.failover import succession, superseded
 from pgctl.ha.failover.superseded import GivenUpSwitch
 from pgctl.ha.lease import failsafe
-from pgctl.ha.lease.unwritable_dcs import Writes
+from pgctl.ha.outage.unwritable_dcs import Writes
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted_slots import LOGICAL
 from pgctl.ha.types.view import View

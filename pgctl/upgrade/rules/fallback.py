@@ -18,8 +18,8 @@ from dataclasses import replace
 
 from pgctl.ha.actions import server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import vacancy
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered import vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import WriteSync
 from pgctl.ha.types.rule import Plan

@@ -33,9 +33,9 @@ from pgctl.ha import irreversible
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.lease import unwritable_dcs
+from pgctl.ha.outage import unwritable_dcs
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Owns, Rebuild
 from pgctl.ha.types.rule import Plan as CyclePlan

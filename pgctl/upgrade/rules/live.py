@@ -36,7 +36,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import reconcile, server_jobs, standby, waiting
 from pgctl.ha.failover import failover_requests
-from pgctl.ha.lease import unwritable_dcs
+from pgctl.ha.outage import unwritable_dcs
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import (
     Answer,

@@ -27,8 +27,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import slot_changes
 from pgctl.ha.slots.wanted_slots import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob, WriteUpgrade

@@ -17,8 +17,8 @@ memory  [free-election 9]  [commits-stalled 9]   for so many seconds
 
 from dataclasses import replace
 
-from pgctl.ha.lease.failsafe_service import Confirmations, Withdrawal
-from pgctl.ha.lease.resumption import FreeElection, RefusedRound
+from pgctl.ha.outage.failsafe_service import Confirmations, Withdrawal
+from pgctl.ha.outage.resumption import FreeElection, RefusedRound
 from pgctl.model.server.server_state import WalEnd
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored.failsafe import HandoverReport, Offer

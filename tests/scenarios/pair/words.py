@@ -14,7 +14,7 @@ heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keep
 """
 
 from pgctl.ha.failover.superseded import Clearance, UnansweredWrite
-from pgctl.ha.lease.unwritable_dcs import Writes
+from pgctl.ha.outage.unwritable_dcs import Writes
 from pgctl.ha.types import effects
 from pgctl.model.reports.partner import Contact, Report
 from pgctl.model.settings import pair_setting, settings_document

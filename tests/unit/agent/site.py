@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from pgctl.agent.api.server import RestServer
 from pgctl.config.sections import RestSection
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.event_history.events import Event, EventHistory, WriteDowntime

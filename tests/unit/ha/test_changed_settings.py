@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import candidates, succession, vacancy
-from pgctl.ha.failover.vacancy import LeaderTtl
+from pgctl.ha.failover import candidates, succession
 from pgctl.ha.lease import failsafe
 from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import LeaderTtl
 from pgctl.ha.types.effects import FailsafeAnswers, WriteFailsafe, WriteStatus
 from pgctl.model.stored.failsafe import Promise
 from tests.scenarios import reader

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.downtime import Commits, Outage
 from pgctl.ha.reporting.leader_loss import LeaderLoss

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha import decide, readings
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import RequestSwitchover
 from pgctl.ha.update_memory import update

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.ha import decide, update_memory
-from pgctl.ha.failover import vacancy
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered import vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.reporting import event_history, own_events
 from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.event_history import RecordedConfig

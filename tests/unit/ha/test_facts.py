@@ -7,7 +7,7 @@ import pytest
 from pgctl.agent.rulebook import RULES
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates
-from pgctl.ha.retries import Retries
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Lease, MemberConfig, View
 from pgctl.model.members.member import Member, MemberName

@@ -7,8 +7,9 @@ import pytest
 
 from pgctl.ha import update_memory
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import candidates, emptied_dcs
-from pgctl.ha.lease import failsafe_service
+from pgctl.ha.failover import candidates
+from pgctl.ha.outage import failsafe_service
+from pgctl.ha.remembered import emptied_dcs
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
 from pgctl.ha.sync import slow

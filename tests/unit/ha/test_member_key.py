@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from pgctl.dcs.kubernetes.options import LabelNames, pod_labels
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.reporting import member_key
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Bootstrap, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, MemberConfig, View

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.reporting import member_key
-from pgctl.ha.retries import Retries
 from pgctl.ha.sync import slow
 from pgctl.model.server.server_state import WalSender
 from tests.unit.agent import site, snapshots

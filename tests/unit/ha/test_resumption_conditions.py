@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.ha.failover import superseded
-from pgctl.ha.lease import failsafe, leader_records, resumption
+from pgctl.ha.lease import failsafe
 from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.outage import leader_records, resumption
 from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, HoldLease
 from pgctl.ha.types.view import Lease
 from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from pgctl.ha import retries
-from pgctl.ha.retries import StandbyCrashes
+from pgctl.ha.remembered import retries
+from pgctl.ha.remembered.retries import StandbyCrashes
 from pgctl.ha.types.jobs import Rewind, StartStandby
 from pgctl.ha.types.view import JobState
 from pgctl.model.members.member import MemberName

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.ha.lease import failsafe_service
+from pgctl.ha.outage import failsafe_service
 from tests.scenarios import reader
 
 

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import irreversible, retries
+from pgctl.ha import irreversible
 from pgctl.ha.actions import data
 from pgctl.ha.facts import server
+from pgctl.ha.remembered import retries
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import PublishMember, StartJob
 from pgctl.ha.types.jobs import Rebuild, Rewind

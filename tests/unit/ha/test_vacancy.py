@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha import readings
 from pgctl.ha.failover import succession
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.update_memory import update
 from pgctl.model.members.member import Member, MemberName, Role, State
 from pgctl.model.reports.peer_status import PeerStatus

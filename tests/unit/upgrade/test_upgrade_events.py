@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha import update_memory
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.reporting import event_history
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import HoldLease

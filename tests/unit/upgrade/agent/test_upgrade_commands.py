@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade

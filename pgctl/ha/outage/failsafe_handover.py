@@ -19,9 +19,10 @@ each *round*. Its *report* is the part of its status that says how far its hando
 itself, so offers and reports identify it by the revision of `/failover`, in their field `request`.
 """
 
-from pgctl.ha.failover import candidates, failover_requests, switchover, takeover, vacancy
+from pgctl.ha.failover import candidates, failover_requests, switchover, takeover
 from pgctl.ha.failover.failover_requests import DueRequest
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered import vacancy
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import election, sites

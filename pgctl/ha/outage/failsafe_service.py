@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from pgctl.ha.failover import crash_recovery, serving
 from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import upstreams
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import View
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member

@@ -11,8 +11,9 @@ again after wal_retrieve_retry_interval, so the agent must see the end of the st
 
 from dataclasses import replace
 
-from pgctl.ha.failover import failover_requests, vacancy
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.lease import failsafe
+from pgctl.ha.remembered import vacancy
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.members.member import State
