@@ -92,7 +92,13 @@ def test_the_playbook(hosts, tmp_path):
     assert not has_changed(db1, "pgctl setup --yes")
     assert not has_changed(db2, f"{line} --yes")
     assert [host.run(_FILES) for host in hosts] == files
-    for options in ("--database shop --network 198.51.100.0/24", "--proxy", "--site east", "--fast-failover"):
+    for options in (
+        "--database shop --network 198.51.100.0/24",
+        "--proxy",
+        "--site east",
+        "--fast-failover",
+        "--etcd /usr/bin/etcd",
+    ):
         assert [has_changed(db1, f"pgctl setup --yes {options}") for _ in range(2)] == [True, False], options
     db1.run("pgctl setup --yes --no-fast-failover")
     assert not has_changed(db2, f"{line} --yes")

@@ -21,7 +21,7 @@ from pgctl.setup.files import configuration
 from pgctl.setup.planning import obstacles
 from pgctl.setup.proxy import services
 from pgctl.setup.system import firewall, host, servers
-from pgctl.setup.system.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Directory, Host, Needs, Obstacle
+from pgctl.setup.system.facts import ETCD_LINK, LOG_DIR, PROXY_SELINUX_DOMAINS, Directory, Host, Needs, Obstacle
 from pgctl.setup.system.firewall import Firewall
 
 
@@ -53,7 +53,7 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
         foreign_files=() if has_begun else tuple(filter(os.path.exists, pgctl_paths)),
         installation_obstacles=tuple(Obstacle(problem, advice=fix) for problem, fix in installation.obstacles(installed)),
         installation_steps=installation.steps(installed),
-        etcd=etcd,
+        etcd="" if os.path.realpath(ETCD_LINK) == etcd else etcd,
         etcd_version=host.version_of(etcd or "etcd", "--version"),
         etcd_space=host.free_space(layout.etcd_data) if host.is_empty(f"{layout.etcd_data}/member/wal") else None,
         spare_etcd=etcd_members.is_spare(clock),

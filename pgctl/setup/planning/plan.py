@@ -17,7 +17,7 @@ from pgctl.setup.certificates import ca
 from pgctl.setup.files import configuration, defaults
 from pgctl.setup.files.configuration import Member
 from pgctl.setup.planning import obstacles
-from pgctl.setup.system.facts import LOG_DIR, Adoptee, Host, Needs, Server
+from pgctl.setup.system.facts import ETCD_LINK, LOG_DIR, Adoptee, Host, Needs, Server
 from pgctl.setup.system.steps import Command, File, SaveCopy, Step, edit_file, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
@@ -26,8 +26,6 @@ START_AGENT = systemctl("enable", "--now", "pgctl-agent")
 RELOAD_AGENT = systemctl("try-reload-or-restart", "pgctl-agent")
 RELOAD_UNITS = systemctl("daemon-reload")
 SUPERUSER_OF_ADOPTED = "pgctl"
-_ETCD_LINK = "/usr/local/bin/etcd"
-"""A link to the program that --etcd names. It comes before the distribution's etcd in the search path."""
 _DISABLED_START_CONF = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
 _HOLD_FILE_TEXT = """\
 # pgctl-agent runs the server in this unit's data directory. `pgctl leave` removes this file.
@@ -66,9 +64,9 @@ def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
         yield from _turn_off_conflicting_servers(host, needs, layout)
     if needs.etcd and host.spare_etcd:  # the distribution's own etcd runs without keys, and has the ports
         yield systemctl("disable", "--now", "etcd")
-    if needs.etcd and host.etcd not in ("", _ETCD_LINK):  # --etcd names a program in another place
-        yield SaveCopy(_ETCD_LINK, root=True)
-        yield Command(("ln", "-sfn", host.etcd, _ETCD_LINK), root=True)
+    if needs.etcd and host.etcd:
+        yield SaveCopy(ETCD_LINK, root=True)
+        yield Command(("ln", "-sfn", host.etcd, ETCD_LINK), root=True)
 
 
 def _turn_off_conflicting_servers(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:

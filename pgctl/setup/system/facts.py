@@ -18,6 +18,8 @@ DEBIAN_CONFIG_DIR = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""
 ENTRY_FILES = ("pg_hba.conf", "pg_ident.conf", "postgresql.conf")
 """The files in the directory of an entry by which Debian's tools find a server."""
+ETCD_LINK = "/usr/local/bin/etcd"
+"""A link to the program that --etcd names. It comes before the distribution's etcd in the search path."""
 LOG_DIR = "/var/log/postgresql"
 UNIT_DIR = "/etc/systemd/system"
 HOLD_FILE = "pgctl-holds-back.conf"
@@ -189,7 +191,7 @@ class Host(NamedTuple):
     installation_obstacles: tuple[Obstacle, ...] = ()
     installation_steps: tuple[Step, ...] = ()
     etcd: str = ""
-    """The etcd program that the user named, if any."""
+    """The etcd program that the user named, unless `ETCD_LINK` leads to it already."""
     etcd_version: str | None = None
     """None if there is no etcd, and empty if it does not run."""
     etcd_space: int | None = None

@@ -1,13 +1,16 @@
 """What a host gets: texts of files, commands, and refusals in words."""
 
 import re
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
 from pgctl.config import check, dcs_url
+from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup.files import configuration
+from pgctl.setup.membership import survey
 from pgctl.setup.planning import plan
 from pgctl.setup.system import steps
 from pgctl.setup.system.facts import Adoptee, Directory
@@ -164,7 +167,21 @@ def test_an_empty_server_makes_room_where_the_clusters_data_are_to_be():
 def test_another_etcd_is_found_before_that_of_the_distribution():
     keep, link = prepare(etcd="/opt/etcd/etcd")
     assert link.words == ("ln", "-sfn", "/opt/etcd/etcd", "/usr/local/bin/etcd") and keep.path == link.words[-1]
-    assert prepare(etcd="/usr/local/bin/etcd") == ()
+
+
+def test_an_etcd_that_an_earlier_run_has_linked_is_neither_copied_nor_linked_again(tmp_path, monkeypatch):
+    program = tmp_path.resolve() / "etcd-3.6"
+    program.touch()
+    monkeypatch.setattr(survey, "ETCD_LINK", str(tmp_path / "etcd"))
+    monkeypatch.setattr(survey.servers, "read", lambda _: ())
+    monkeypatch.setattr(survey.etcd_members, "is_spare", lambda _: False)
+
+    def steps():
+        return prepare(etcd=survey.read(Layout(str(tmp_path)), Mock(), str(program)).etcd)
+
+    assert len(steps()) == 2
+    (tmp_path / "etcd").symlink_to(program)
+    assert steps() == ()
 
 
 def test_root_runs_only_what_needs_it():
