@@ -98,8 +98,11 @@ def leader_runs_patroni(cluster: Cluster, statuses: Mapping[str, PeerStatus]) ->
 def silent_leader(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
     """Returns the leader's name if it was asked and has not answered. A lost host keeps the leader lock for up to a ttl."""
     leader = statuses.get(cluster.leader_name or "")
-    is_silent = leader is not None and not (leader.answered or leader.refused or leader.access_problem)
-    return cluster.leader_name if is_silent else None
+    return cluster.leader_name if leader is not None and _is_silent(leader) else None
+
+
+def _is_silent(status: PeerStatus) -> bool:
+    return not (status.answered or status.refused or status.access_problem)
 
 
 def _leader_cautions(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
@@ -278,23 +281,34 @@ def of_restart(
     )
 
 
-def warnings_of_resume(cluster: Cluster) -> tuple[str, ...]:
-    """Returns what follows the end of maintenance mode, if the last leader has gone missing in it."""
+def warnings_of_resume(cluster: Cluster, answer: PeerStatus | None = None) -> tuple[str, ...]:
+    """Returns what follows the end of maintenance mode, if the last leader has gone missing in it.
+
+    Its keys outlast it for a while, so its own `answer` counts too.
+    """
     name = membership.last_leader(cluster)
-    if not name or cluster.leader is not None or cluster.member(name) or cluster.settings.standby_cluster is not None:
+    if not name or cluster.settings.standby_cluster is not None:
         return ()
-    missing = f"the last leader {name} is missing"
-    statuses = {str(member.name): election.stored_status(member) for member in cluster.members}
-    outcome = failover_outcome.if_leader_fails(cluster, statuses)
+    if cluster.leader is None and cluster.member(name) is None:
+        missing = f"the last leader {name} is missing, and"
+        without_fence = f"{missing} has no fence"
+    elif answer is not None and _is_silent(answer):
+        missing = f"the last leader {name} does not answer. If its agent is gone,"
+        without_fence = f"{missing} it has no fence"
+    else:
+        return ()
+    others = tuple(member for member in cluster.members if member.name != name)
+    statuses = {str(member.name): election.stored_status(member) for member in others}
+    outcome = failover_outcome.if_leader_fails(cluster._replace(members=others), statuses)
     # Of a server that is down, the agent finds out only by starting it whether it can take over.
     if not outcome.candidates and all(status.reachable for status in statuses.values()):
         reasons = "; ".join(f"{member} {blocker.text}" for member, blocker in outcome.blockers.items() if blocker)
-        return (f"{missing}, and no failover follows: {reasons or 'there is no other member'}. `pgctl status` says more",)
+        return (f"{missing} no failover follows: {reasons or 'there is no other member'}. `pgctl status` says more",)
     if cluster.synchronous:
         return ()
     deadline = show_duration(max(cluster.settings.primary_start_timeout, cluster.settings.ttl))
     return (
-        f"{missing}, and has no fence. No failover follows while its server answers as a primary. If it does not answer, "
+        f"{without_fence}. No failover follows while its server answers as a primary. If it does not answer, "
         f"a standby takes over within {deadline}, so make sure that it is stopped. `pgctl failover` then ends the wait",
     )
 

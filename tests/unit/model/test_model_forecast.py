@@ -2,9 +2,12 @@
 
 from pgctl.model.members.member import Member, MemberName, Role, State, Tags
 from pgctl.model.overview import forecast
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.sync import SyncState
+from tests.unit.model.clusters import THREE, member
 
 
 def test_a_reinit_names_the_members_in_the_order_given() -> None:
@@ -17,6 +20,14 @@ def after_loss_in_a_pause(*, synchronous=False, **key):
     settings = Settings(synchronous_mode=SyncMode.ON if synchronous else SyncMode.OFF, primary_start_timeout=60)
     cluster = Cluster("prod", members=(standby,), settings=settings, sync=SyncState("a", ("b",)))
     return " ".join(forecast.warnings_of_resume(cluster))
+
+
+def test_resume_does_not_trust_the_keys_of_a_leader_that_is_silent() -> None:
+    cluster = THREE._replace(members=(member("a"), member("b")._replace(state=State.RUNNING, tags=Tags(nofailover=True))))
+    for keys in (cluster, cluster._replace(leader=None, sync=SyncState("a", ("b",)))):
+        (warning,) = forecast.warnings_of_resume(keys, PeerStatus("a", reachable=False))
+        assert "a does not answer. If its agent is gone, no failover follows: b has the tag nofailover" in warning
+        assert forecast.warnings_of_resume(keys, PeerStatus("a", reachable=True, report=MemberReport(state="running"))) == ()
 
 
 def test_resume_says_what_follows_the_loss_of_the_leader() -> None:

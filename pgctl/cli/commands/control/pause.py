@@ -7,6 +7,7 @@ from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.overview import acting_leader, forecast
 from pgctl.model.overview.announcement import Announcement
@@ -53,7 +54,8 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     if not paused and not is_already_so:
-        context.warn(*forecast.warnings_of_resume(cluster))
+        last_leader = [each for each in cluster.members if each.name == membership.last_leader(cluster) and each.api_url]
+        context.warn(*forecast.warnings_of_resume(cluster, *member_operations.ask_status(context, last_leader)))
     late_members = _await_agents(context, cluster, paused) if wait else ()
     context.outbox.conclude(Outcome.UNKNOWN if late_members else Outcome.DONE)
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
