@@ -164,6 +164,8 @@ def _rejections_by_trial_election(
         statuses = _answers_that_leader_gets(facts.cluster, statuses)
     elif not facts.request.switchover and facts.cluster.leader is None:
         statuses = _answers_once_named(facts.request.candidate, statuses)
+    elif final and not facts.request.switchover:
+        statuses = _answers_for_failover_from_leader(facts.cluster, statuses)
     trial_election = election.from_answers(facts.cluster, statuses, facts.request)
     members = election.candidates(facts.cluster, statuses)
     if not facts.leader_runs_patroni:  # a leader that runs pgctl first makes its candidate synchronous
@@ -241,6 +243,20 @@ def _answers_that_leader_gets(cluster: Cluster, statuses: Mapping[str, PeerStatu
             agent.name, reachable=False, problem=f"the leader gets no answer from {agent.address}"
         )
     return answers
+
+
+def _answers_for_failover_from_leader(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
+    """Marks the members that the leader cannot reach, unless that is all of them: it then judges a candidate by its key.
+
+    If the leader does not answer the caller, the members' own attempts to reach it show which connections work.
+    """
+    leader = cluster.leader_name or ""
+    if leader in statuses and statuses[leader].answered:
+        answers = _answers_that_leader_gets(cluster, statuses)
+        return answers if any(answer.answered for name, answer in answers.items() if name != leader) else statuses
+    reaching, cut_off = agent_links.split_by_contact(leader, cluster, statuses)
+    problem = f"it has no connection to the leader, unlike {show_list(reaching)}"
+    return {**statuses, **{name: PeerStatus(name, reachable=False, problem=problem) for name in cut_off if reaching}}
 
 
 def _answers_once_named(candidate: str | None, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:

@@ -27,3 +27,18 @@ def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStat
         was_running = has_renewed_key if uptime is None else uptime >= _NOTICED_WITHIN
         if was_running:
             yield agent
+
+
+def split_by_contact(target: str, cluster: Cluster, answers: Mapping[str, PeerStatus]) -> tuple[list[str], list[str]]:
+    """Returns the members that reach the agent of `target`, and those that have not reached it for longer than a lease."""
+    reaching = []
+    cut_off = []
+    for name, answer in answers.items():
+        if name == target or answer.report.unreached_agents is None:
+            continue
+        failure = next((agent for agent in answer.report.unreached_agents if agent.name == target), None)
+        if failure is None:
+            reaching.append(name)
+        elif failure.for_s > cluster.settings.ttl:
+            cut_off.append(name)
+    return reaching, cut_off

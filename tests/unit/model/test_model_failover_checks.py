@@ -8,6 +8,7 @@ from pgctl.model.failover import failover_checks
 from pgctl.model.members.member import Tags
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.observations import UnreachedAgent
 from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -260,3 +261,29 @@ def test_a_failover_is_refused_while_a_member_sees_the_former_primary_run(is_see
     statuses = {"b": answered(report=MemberReport(sees_former_primary=is_seen))}
     found = failover_checks.rejections(LEADERLESS, FailoverRequest(candidate="b"), now=NOW, statuses=statuses)
     assert len(found) == count and all("has just been seen to run as a primary" in each.text for each in found)
+
+
+def without_contact(name, *unreached, for_s=60):
+    agents = tuple(UnreachedAgent(other, f"{other}:8008", "timed out", for_s) for other in unreached)
+    report = MemberReport(unreached_agents=agents, agent_uptime_s=600)
+    return PeerStatus(name, reachable=True, state="running", primary=name == "a", lsn=Lsn(10_000_000), report=report)
+
+
+SILENT = PeerStatus("a", reachable=False)
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_refused"),
+    [
+        ((without_contact("a", "b"), without_contact("b"), without_contact("c")), True),
+        ((without_contact("a", "c"), without_contact("b"), without_contact("c")), False),
+        ((without_contact("a", "b", "c"), without_contact("b"), without_contact("c")), False),
+        ((SILENT, without_contact("b", "a"), without_contact("c")), True),
+        ((SILENT, without_contact("b", "a", for_s=3), without_contact("c")), False),
+        ((SILENT, without_contact("b", "a"), without_contact("c", "a", for_s=3)), False),
+    ],
+)
+def test_no_failover_to_a_member_that_the_leader_does_not_reach_unless_it_reaches_none(answers, is_refused):
+    statuses = {answer.name: answer for answer in answers}
+    found = failover_checks.rejections(THREE, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True)
+    assert ["c is eligible" in each.hint for each in found] == [True] * is_refused
