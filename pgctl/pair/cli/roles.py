@@ -18,7 +18,7 @@ from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures import consent, long_transactions, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
@@ -130,6 +130,7 @@ def _propose_switch(context: CommandContext, scope: str, target: str, *, allow_h
         changes=(f"the switchover to {target}",),
         cluster=cluster,
     )
+    announcement = long_transactions.add(context, announcement, [readiness.reporting_member(old_primary)])
     return Proposal(announcement, _Plan(cluster, pair, link))
 
 
@@ -316,7 +317,8 @@ def _propose_withdrawal(context: CommandContext, scope: str) -> Proposal[tuple[P
         changes=(f"the demotion of {scope}",),
         cluster=cluster,
     )
-    return Proposal(announcement, (pair, readiness.reporting_member(link.own)))
+    primary = readiness.reporting_member(link.own)
+    return Proposal(long_transactions.add(context, announcement, [primary]), (pair, primary))
 
 
 def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:

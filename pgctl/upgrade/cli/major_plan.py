@@ -6,7 +6,7 @@ otherwise it raises RequestRefused. `keeper` is the member that keeps the former
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures import long_transactions, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import FORCED, IN_PLACE, Step, UpgradePlan
@@ -47,6 +47,7 @@ def propose_upgrade(
     else:
         announcement = major.forecast_in_place(cluster, reading, obstacles)
     _require_possible(announcement, "nothing was upgraded", hint, dry_run=dry_run)
+    announcement = long_transactions.add(context, announcement, cluster.members, is_stop_later=True)
     plan = UpgradePlan(to, method, leader=reading.leader, former=reading.running // 10000)
     move = Move(cluster, plan, Request(operations.UPGRADE, request))
     return _propose_move(announcement, move, major.confirmation_question(reading))
@@ -79,6 +80,7 @@ def propose_rollback(context: CommandContext, scope: str, login: Login, *, dry_r
     if not problems:
         obstacles = checks.rollback_obstacles(str(cluster.leader_name), read.read_archive(cluster, login))
         announcement = major.with_costly_findings(announcement, obstacles, Method.LIVE)
+        announcement = long_transactions.add(context, announcement, cluster.members, is_stop_later=True)
     move = Move(cluster, plan.reversed(Step.FOLLOWING), Request(operations.ROLL_BACK, RollBack(members_with_space)))
     return _propose_move(announcement, move, f"Roll {scope} back to its former major version?")
 

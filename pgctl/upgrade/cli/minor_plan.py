@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart.restart_turn import RestartOptions
 from pgctl.cli.output import prompt
-from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures import long_transactions, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster
@@ -62,7 +62,9 @@ class MinorUpgrade:
         if plan.blockers and not self._dry_run:
             hint = "All members must be healthy: `pgctl doctor`."
             raise RequestRefused("nothing was restarted", detail="; ".join(plan.blockers), hint=hint)
-        restarts = minor.forecast_upgrade(cluster, plan, installed, member_operations.ask_status(context, plan.members))
+        answers = member_operations.ask_status(context, plan.members)
+        restarts = minor.forecast_upgrade(cluster, plan, installed, answers)
+        restarts = long_transactions.add(context, restarts, plan.members, {answer.name: answer for answer in answers})
         proxy_lines = proxies.describe_changes(proxy_changes)
         self._proxy_lines = proxy_lines
         other_changes = (*map(etcd.restart_title, etcd_names), *((proxies.CHANGE,) if proxy_changes else ()))

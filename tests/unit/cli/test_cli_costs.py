@@ -32,9 +32,27 @@ def test_a_long_transaction_is_named(prod, words, name):
     assert f"rolls back 1 long transaction on {name}: migrate (pid 42" in run_command(prod, words).stderr
 
 
+@pytest.mark.parametrize("option", ["--dry-run", "--yes", ""])
+def test_a_restart_of_many_clusters_names_it_with_its_cluster(prod, option):
+    given(lambda prod: prod.member("b", pending_restart=True))(prod)
+    has_transactions(prod, "b", MIGRATION)
+    warning = "rolls back 1 long transaction on b of prod: migrate (pid 42"
+    assert run_command(prod, f"restart --pending --all {option}").stderr.count(warning) == (1 if option else 2)
+
+
+@pytest.mark.parametrize("words", ["restart", "restart --pending --all"])
+def test_a_member_that_cannot_list_them_is_not_taken_to_have_none(prod, words):
+    given(lambda prod: [prod.member(name, pending_restart=True) for name in "bc"])(prod)
+    runs_pgctl(prod, "b")  # an agent without that request
+    run = run_command(prod, f"{words} --dry-run")
+    assert run.code == 0 and "not known whether this ends long transactions on b" in run.stderr, run
+    assert "Patroni does not say whether this ends long transactions on c" in run.stdout, run
+
+
 @pytest.mark.parametrize("words", ["restart b --dry-run", "switchover b --scheduled +2h --dry-run"])
 def test_a_transaction_that_is_not_ended_now_is_not_named(prod, words):
     has_transactions(prod, "a", MIGRATION)
+    has_transactions(prod, "b")
     assert "transaction" not in run_command(prod, words).stderr
 
 

@@ -143,6 +143,13 @@ def test_a_promotion_suggests_a_switchover_only_if_the_partner_has_a_primary(pro
     assert run.code == 0 and ("switchover --to-cluster" in run.stdout + run.stderr) == has_primary, run
 
 
+def test_a_switch_names_the_transactions_that_it_ends(prod):
+    paired(Term(1))(prod)
+    migration = {"pid": 42, "age_s": 65.0, "has_written": True, "application": "migrate", "user": "u", "database": "d"}
+    prod.agent("a").answers["POST", "/transactions"] = (200, {"transactions": [migration]})
+    assert "rolls back 1 long transaction on a: migrate" in run_command(prod, f"{SWITCH.words} --dry-run").stderr
+
+
 def test_a_switch_that_is_declined_has_failed(prod):
     paired(Term(1))(prod)
     decline = Term(3, declined="dr had no leader")

@@ -19,7 +19,7 @@ from pgctl.cli.operations.restart.restart_turn import RestartOptions, current_cl
 from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.cli.procedures import member_operations, outcome, permission
+from pgctl.cli.procedures import long_transactions, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Observation, Wait
@@ -125,8 +125,9 @@ class FleetRestart:
         forecast = restart_forecast.predict(self._context, restart, seen, {})
         if restart_forecast.announced_as_skipped(restart, seen).keys() >= {member.name for member in restart.members}:
             raise RequestRefused("; ".join(forecast.problems))
-        self._context.warn(*forecast.warnings)
-        return forecast
+        transactions = self._find_long_transactions(restart.before, seen)
+        self._context.warn(*forecast.warnings, *transactions.warnings)
+        return forecast._replace(steps=(*forecast.steps, *transactions.lines))
 
     def propose(self) -> "Proposal[FleetRestart]":
         """Returns the pending restarts, with one question for all."""
@@ -157,7 +158,19 @@ class FleetRestart:
             changes=tuple(dict.fromkeys(titles)),
             if_unfinished="The same command restarts the rest.",
         )
+        if not self._asks_nobody:  # otherwise each cluster's turn names them
+            found = list(fleet.ask_at_once(self._context, self._find_long_transactions, self._due_clusters))
+            announcement = announcement._replace(
+                loss=" ".join(sorted(each.loss for each in found if each.loss)),
+                warnings=tuple(sorted(warning for each in found for warning in each.warnings)),
+            )
         return Proposal(announcement, self)
+
+    def _find_long_transactions(self, cluster: Cluster, seen: Observation | None = None) -> Announcement:
+        """Returns an announcement of nothing but the long transactions that the cluster's restarts would end now."""
+        statuses = seen.reading.answer_by_name if seen else None
+        members = self._pending_members(cluster)
+        return long_transactions.add(self._context, Announcement("restart"), members, statuses, scope=cluster.scope)
 
     # --- the restarts ---
 
@@ -191,6 +204,7 @@ class FleetRestart:
                 return ClusterResult(scope, Outcome.ALREADY)
             stopped = (runner.seen.answer(name) for name in sorted({member.name for member in restart.members}))
             context.warn(*strays.stop_warnings(restart.before, stopped))
+            context.warn(*self._find_long_transactions(restart.before, runner.seen).warnings)
             return self._restart_members(restart, runner)
         except TimeIsUp:
             raise

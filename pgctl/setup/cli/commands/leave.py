@@ -22,7 +22,7 @@ from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.doctor.survey import ask_members
 from pgctl.cli.operations.switchover import switchover
-from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures import consent, long_transactions, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
 from pgctl.model.failover import sync_candidate
@@ -227,6 +227,8 @@ def _propose(context: CommandContext, config_text: str, suffix: str, *, local: b
         changes=tuple(title for title, applies in is_made.items() if applies),
         if_unfinished=f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards.",
     )
+    if cluster and not departure.keeps_serving:
+        announcement = long_transactions.add(context, announcement, [cluster.member(departure.name)])
     return Proposal(stop_costs.with_warnings(announcement, departure.warnings), departure)
 
 
