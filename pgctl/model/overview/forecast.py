@@ -24,7 +24,6 @@ from pgctl.primitives.units import show_bytes, show_duration, show_list
 
 _NOTABLE_WAL = 1024**2
 """A candidate's replay is listed as a step of its own from this many bytes on."""
-_WAL_PAGE = 8192
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
 
@@ -131,7 +130,7 @@ def _wal_costs_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus],
         return (Cost("the loss of an unknown amount of WAL"),)
     lag = _lag(cluster, statuses, candidate)
     lost_bytes = lag.receive or lag.at_least or 0
-    margin = lost_bytes + _WAL_PAGE if cluster.leader is not None else 0
+    margin = lost_bytes + lsns.WAL_PAGE if cluster.leader is not None else 0
     return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)
 
 

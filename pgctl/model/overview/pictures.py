@@ -46,7 +46,7 @@ class WalLag(NamedTuple):
     receive: int | None = None
     replay: int | None = None
     at_least: int = 0
-    """A lower bound of `receive` that holds however much time lay between the answers. Alerts may use only this figure."""
+    """A lower bound of what it has not flushed, however much time lay between the answers. Alerts may use only this."""
 
 
 class MemberPicture(NamedTuple):
@@ -329,11 +329,22 @@ def _lag_from_answers(cluster: Cluster, standby: PeerStatus, answers: Answers) -
         return WalLag()
     leader = answers.get(cluster.leader_name or "") or next((answer for answer in answers.values() if answer.primary), None)
     received = data_assessment.received_lsn(standby, leader)
-    at_least = lsns.lag(cluster.status.optime, received)
+    at_least = lsns.lag(cluster.status.optime, _stuck_flush_lsn(standby, leader) or received)
     if leader is None or not leader.lsn or _has_old_positions(leader):
         return WalLag(at_least=at_least)
     replay = lsns.lag(leader.lsn, standby.replayed) if standby.replayed else None
     return WalLag(receive=lsns.lag(leader.lsn, received), replay=replay, at_least=at_least)
+
+
+def _stuck_flush_lsn(standby: PeerStatus, leader: PeerStatus | None) -> int | None:
+    """Returns the position that the standby has last confirmed to the leader, if its replay waits there for a flush.
+
+    A standby also counts the WAL that it has only written, so its own position hides a disk that does not flush.
+    """
+    sender = leader.sender_to(standby.name) if leader else None
+    if sender is None or sender.flush_lsn is None or standby.replayed is None:
+        return None
+    return sender.flush_lsn if 0 <= sender.flush_lsn - standby.replayed < lsns.WAL_PAGE else None
 
 
 def _has_old_positions(answer: PeerStatus) -> bool:

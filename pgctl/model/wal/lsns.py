@@ -10,6 +10,9 @@ Lsn = NewType("Lsn", int)
 
 _LSN_PATTERN = r"([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})\Z"
 
+WAL_PAGE = 8192
+"""Bytes in a page of WAL."""
+
 
 def parse(text: str) -> Lsn:
     """Converts a text such as `0/5000060` to bytes. Raises ValueError."""

@@ -13,6 +13,7 @@ from pgctl.model.members.member import PendingParameter, ScheduledRestart
 from pgctl.model.overview import forecast, pictures
 from pgctl.model.overview.pictures import WalLag
 from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -166,3 +167,14 @@ def test_without_the_dcs_a_restart_is_pending_only_if_the_member_still_says_so()
     earlier = cluster._replace(members=tuple(member._replace(pending_restart=True) for member in cluster.members))
     picture = pictures.draw(earlier, read(cluster).answers, dcs_answers=False)
     assert [each.member.pending_restart for each in picture.members.values()] == [False] * 3
+
+
+@pytest.mark.parametrize(("replay_from_flush", "is_behind"), [(0, True), (-100, True), (-MB, False), (MB, False)])
+def test_a_standby_that_writes_and_does_not_flush_is_behind(replay_from_flush, is_behind):
+    """Only a replay that stands at the confirmed position shows that nothing was flushed since the leader's probe."""
+    flushed = END - 4 * MB
+    answers = read(healthy()).answer_by_name
+    leader = replace(answers["a"], senders=(WalSender("replicator", "b", None, "streaming", "async", 0, flush_lsn=flushed),))
+    standby = replace(answers["b"], replayed=flushed + replay_from_flush)
+    problems = availability.problems(pictures.draw(healthy(), (leader, standby, answers["c"])))
+    assert [problem.startswith("b is 4 MB behind") for problem in problems] == [True] * is_behind
