@@ -47,7 +47,18 @@ from tests.sim.record_agents import (
     UnexpectedError,
     WaitingDelayed,
 )
-from tests.sim.record_statements import CHECK, MAY_REBOOT, STATUS, MemberTruth, Place, Questioned, Row, Said, Truth
+from tests.sim.record_statements import (
+    CHECK,
+    CHECK_ALL,
+    MAY_REBOOT,
+    STATUS,
+    MemberTruth,
+    Place,
+    Questioned,
+    Row,
+    Said,
+    Truth,
+)
 
 
 def also(found: Record, *events: Event) -> Record:
@@ -197,6 +208,15 @@ def test_strict_mode_excuses_only_its_own_refusal_of_a_reboot(reason, is_right):
     refused = replace(questioned(Said(MAY_REBOOT, 1, problems=(reason,), text=reason)), mode=Mode.STRICT)
     (invariant,) = (each for each in INVARIANTS if each.name == statements.DEFINITE)
     assert (list(invariant.seen(refused)) == [HELD]) is is_right
+
+
+@pytest.mark.parametrize("changes", [(), (True,), (True, False)])
+def test_only_a_slot_that_is_there_may_be_reported(changes):
+    problem = f"the replication slot {STRAY} on a has no consumer"
+    asked = questioned(Said(CHECK_ALL, 1, problems=(problem,), text=problem))
+    made = [SlotChanged(3.0, "a", STRAY, there) for there in changes]
+    (invariant,) = (each for each in INVARIANTS if each.name == statements.DEFINITE)
+    assert (list(invariant.seen(replace(asked, events=[*made, *asked.events]))) == [HELD]) is (changes == (True,))
 
 
 @pytest.mark.parametrize("invariant", [invariant.name for invariant in INVARIANTS])

@@ -13,10 +13,10 @@ from pgctl.model.server.server_state import Phase
 from pgctl.verdict.observed import REPEATED_CRASHES
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.logical_model import FEED
-from tests.sim.modes import DRAIN, Mode
+from tests.sim.modes import DRAIN, STRAY, Mode
 from tests.sim.postgres_model import RECORD
 from tests.sim.record import ActBegan, Record, WritesEnded
-from tests.sim.record_agents import ConfigSet
+from tests.sim.record_agents import ConfigSet, SlotChanged
 from tests.sim.record_statements import (
     ALERT,
     BUSY_LAG_LIMIT,
@@ -299,6 +299,13 @@ def _reports_lost_slot(text: str, asked: Questioned, record: Record) -> bool:
     return Mode.LOGICAL in record.modes and is_lost and f"logical slot {FEED} is lost" in text
 
 
+def _reports_kept_slot(text: str, asked: Questioned, record: Record) -> bool:
+    """Returns whether the text reports an undeclared slot that is there. "unused slots dropped" judges that it is."""
+    changes = (each for each in record.events if isinstance(each, SlotChanged) and each.at <= asked.at)
+    is_there = {each.member: each.there for each in changes if each.slot == STRAY}
+    return any(f"slot {STRAY} on {name} has no consumer" in text for name in is_there if is_there[name])
+
+
 def _drained(truth: Truth) -> set[str]:
     return {name for name in truth.members if _was(truth, name, lambda member: member.is_drained, 0.0)}
 
@@ -338,7 +345,8 @@ def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
     def has_true_finding(text: str) -> bool:
         if said.command == MAY_REBOOT and _is_reason_to_stay_up(text, asked, record):
             return True
-        return _reports_lost_slot(text, asked, record) or _reports_drain(text, asked)
+        reports_slot = _reports_lost_slot(text, asked, record) or _reports_kept_slot(text, asked, record)
+        return reports_slot or _reports_drain(text, asked)
 
     other_problems = [problem for problem in said.problems if not has_true_finding(problem)]
     if other_problems or (said.code and not has_true_finding(said.text)):
