@@ -76,6 +76,9 @@ def production(build, publisher, scheduler, tmp_path, monkeypatch):
             "CREATE USER MAPPING FOR PUBLIC SERVER billing OPTIONS (user 'outsider'); "
             "CREATE FOREIGN TABLE billed (id int) SERVER billing OPTIONS (table_name 'orders')",
         )
+        cluster.query(leader, "CREATE DATABASE closed")
+        cluster.query(leader, "CREATE EXTENSION dblink", "closed")
+        cluster.query(leader, "ALTER DATABASE closed ALLOW_CONNECTIONS false")
         if scheduler:
             cluster.query(leader, "CREATE EXTENSION pg_cron")
             cluster.query(
@@ -119,6 +122,10 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
         for sql, error in (("DELETE FROM billed", "has no handler"), (BY_DBLINK, "switched_off_in_this_copy")):
             with pytest.raises(psycopg2.Error, match=error):
                 copy.query("pg1", sql)
+        assert copy.query("pg1", "SELECT datallowconn FROM pg_database WHERE datname = 'closed'") == [(False,)]
+        copy.query("pg1", "ALTER DATABASE closed ALLOW_CONNECTIONS true")
+        with pytest.raises(psycopg2.Error, match="switched_off_in_this_copy"):
+            copy.query("pg1", BY_DBLINK, "closed")
         refusal = " ".join(backup(copy, "enable", tmp_path / "repository", code=1).split())
         assert "another cluster owns the repository" in refusal and "--take-over" in refusal
         publisher.query("INSERT INTO orders VALUES (2)")

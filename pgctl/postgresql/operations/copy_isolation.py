@@ -7,7 +7,8 @@ Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_part
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import PurePath
 
 from pgctl.model.server import agent_files, outside_links
@@ -37,8 +38,12 @@ _DETACH_SUBSCRIPTIONS = "UPDATE pg_subscription SET subenabled = false, subslotn
 """This disables all subscriptions, and makes them forget their slots on the publishers.
 
 The original cluster still uses those slots, and a DROP SUBSCRIPTION in the copy would otherwise drop them. The catalog is
-updated directly, because ALTER SUBSCRIPTION fires event triggers, and cannot reach a database that accepts no connections.
+updated directly, because ALTER SUBSCRIPTION fires event triggers.
 """
+_CLOSED_DATABASES = (
+    "SELECT datname FROM pg_database WHERE NOT datallowconn AND datconnlimit <> -2 AND datname <> 'template0'"
+)
+_ALLOW_CONNECTIONS = "UPDATE pg_database SET datallowconn = %s WHERE datname = ANY(%s)"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
 _REACHES_OUTSIDE = """fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_server WHERE srvfdw = w.oid) AND (
     (SELECT prosrc FROM pg_proc WHERE oid = fdwhandler) <> 'file_fdw_handler' OR EXISTS (
@@ -68,17 +73,30 @@ class _Server:
         self._instance = instance
         self._host = host
 
-    def rows(self, sql: str, database: str = "") -> list[Row]:
+    def rows(self, sql: str, database: str = "", parameters: Sequence[object] | None = None) -> list[Row]:
         """Runs a statement without firing triggers, because the trigger of pg_cron fails unless its library is preloaded."""
         deadline = self._instance.after(_STATEMENT_TIMEOUT_S)
         with connection.local(self._instance, "recovery", deadline, database=database, host=self._host) as conn:
             conn.rows("SET search_path = pg_catalog", None, deadline)
             conn.rows("SET session_replication_role = replica", None, deadline)
             conn.rows("SET synchronous_commit = local", None, deadline)
-            return conn.rows(sql, None, deadline)
+            return conn.rows(sql, parameters, deadline)
 
     def column(self, sql: str, database: str = "") -> list[str]:
         return [str(row[0]) for row in self.rows(sql, database)]
+
+    @contextmanager
+    def with_all_databases_open(self) -> Iterator[None]:
+        """Lets the databases that allow no connection allow them for a while. Somebody may open or clone them later.
+
+        If the agent is killed meanwhile, they stay open, and the next agent treats them like the others.
+        """
+        closed = self.column(_CLOSED_DATABASES)
+        self.rows(_ALLOW_CONNECTIONS, parameters=(True, closed))
+        try:
+            yield
+        finally:
+            self.rows(_ALLOW_CONNECTIONS, parameters=(False, closed))
 
     def preloaded_libraries(self) -> list[str]:
         (setting,) = self.column("SHOW shared_preload_libraries")
@@ -142,15 +160,16 @@ def switch_off(instance: Instance, host: str) -> None:
     if the agent is killed, the next one still reports the links that are already switched off.
     """
     report = kept_files.read(instance.data_dir, agent_files.COPY_MARK)
-    if not report:
-        report = "".join(f"{line}\n" for line in outside_links.report_on_copy(find(instance, host)))
-        kept_files.write(instance.data_dir, agent_files.COPY_MARK, report)
     server = _Server(instance, host)
-    server.rows(_DETACH_SUBSCRIPTIONS)
-    for database in server.column(queries.CONNECTABLE_DATABASES):
-        if "pg_cron" in server.column(_EXTENSIONS, database):
-            server.rows(_STOP_CRON_JOBS, database)
-        server.rows(f"{_REMOVE_HANDLERS}; {_BREAK_DBLINK}", database)
+    with server.with_all_databases_open():
+        if not report:
+            report = "".join(f"{line}\n" for line in outside_links.report_on_copy(find(instance, host)))
+            kept_files.write(instance.data_dir, agent_files.COPY_MARK, report)
+        server.rows(_DETACH_SUBSCRIPTIONS)
+        for database in server.column(queries.CONNECTABLE_DATABASES):
+            if "pg_cron" in server.column(_EXTENSIONS, database):
+                server.rows(_STOP_CRON_JOBS, database)
+            server.rows(f"{_REMOVE_HANDLERS}; {_BREAK_DBLINK}", database)
     schedulers = [library for library in server.preloaded_libraries() if library in _SCHEDULER_PARAMETERS]
     _override_parameters(instance, dict(_SCHEDULER_PARAMETERS[library] for library in schedulers))
     kept_files.write(instance.data_dir, agent_files.SWITCHED_OFF, report)
