@@ -69,6 +69,7 @@ class Histories:
         history = self._service_history()
         if to is not None:
             history = self._history_serving_at(history, to.timestamp())
+        self._require_history_file(history.timeline)
         archived = self.archived_part(history)
         # If the service's last timeline has no archived WAL, recovery stays on its parent, and replays WAL that the service
         # has abandoned. That does no harm if the target lies before the last timeline began.
@@ -80,6 +81,20 @@ class Histories:
                 hint=f"Restore that with --timeline {archived.timeline}, if need be with --to.",
             )
         return archived
+
+    def _require_history_file(self, timeline: int) -> None:
+        """Raises AmbiguousHistory if only that file could connect the timeline to a backup, and it is missing.
+
+        A segment can arrive before the file, as uploads run in parallel, and a stop archives the last segment on its own.
+        """
+        backup_timelines = {stored.backup.timeline for stored in self._archive.stored_backups}
+        if backup_timelines and timeline > max(backup_timelines) and timeline not in self._timelines_with_file:
+            raise AmbiguousHistory(
+                f"the repository lacks {continuity.history_name(timeline)}, so timeline {timeline} cannot be restored",
+                detail="; ".join(self.describe_after(0)),
+                hint="If its cluster still exists, start it, and it archives that file. Otherwise choose an earlier "
+                "timeline with --timeline.",
+            )
 
     def history(self, timeline: int) -> TimelineHistory:
         """Returns the history of a timeline. Without a history file it has no ancestors."""

@@ -43,6 +43,12 @@ def test_the_operator_chooses_between_two_possible_histories(wal, records, possi
         chosen(wal, [FAILOVER, OTHER_SITE], *records, timeline=9)
 
 
+def test_a_timeline_whose_wal_has_come_before_its_history_file_is_named():
+    with pytest.raises(AmbiguousHistory, match=r"lacks 00000002\.history"):
+        chosen(STRAY, [], PROD._replace(timeline=2, highest=2))
+    assert chosen(STRAY, [], PROD._replace(timeline=2, highest=2), timeline=1) == 1
+
+
 REBUILT = Record(2, 2, 2, 0, "", "r", "prod")
 
 
