@@ -296,7 +296,7 @@ class Contents(NamedTuple):
     history: TimelineHistory
     restorable: Continuity
     archived_at: Mapping[str, float]
-    """When the last segment of each restorable period was archived, by its name."""
+    """When the last segment of each restorable period was archived, by its name. `period_end` may put an earlier time."""
     unconfirmed: Collection[Backup] = ()
     """Earlier backups whose WAL was not all listed, so that it may have holes."""
 

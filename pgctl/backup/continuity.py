@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple
 
+from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import SEGMENT, WalFiles
 from pgctl.model.wal import timelines
@@ -129,6 +130,11 @@ class Wal(NamedTuple):
         # A start_lsn of 0 means that the backup includes its WAL, or that its start is unknown.
         first = min(backup.start_lsn // self.segment_size, last) if backup.start_lsn else last
         return range(first, last + 1)
+
+    def last_segment_of_backup_after(self, backups: Iterable[Backup], moment: float) -> int | None:
+        """Returns the last segment of the first backup of this history that ended at `moment` or later, if there is one."""
+        later = (backup for backup in backups if backup.ended >= moment and catalog.is_in_history(backup, self.history))
+        return min((self.needed_by(backup)[-1] for backup in later), default=None)
 
     def hole(self, missing: range) -> Hole:
         return Hole(self.name(missing[0]), self.name(missing[-1]), len(missing))

@@ -2,14 +2,14 @@
 
 import math
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import NamedTuple
 
 from pgctl.backup import contents, continuity, histories, repository, service
 from pgctl.backup.contents import Archive, Contents, StoredBackup
-from pgctl.backup.continuity import RestorablePeriod
+from pgctl.backup.continuity import RestorablePeriod, Wal
 from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.rules.catalog import Backup
@@ -17,7 +17,7 @@ from pgctl.model.server import agent_files
 from pgctl.model.values import json_codec
 from pgctl.model.wal import timelines
 from pgctl.primitives import file_versions
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import PgctlError, ServerError
 
 BOOTSTRAP_METHOD = "from_backup"
 """The name of the bootstrap method that `pgctl setup` writes."""
@@ -39,7 +39,7 @@ class Target(NamedTuple):
     """The text of that timeline's history file."""
     segment_size: int
     last_segment: str
-    """The end of the restorable period in which the target lies."""
+    """The WAL may end with this segment, although no transaction follows the target. It is empty if there is none."""
     restore_command: str
 
 
@@ -97,7 +97,8 @@ def choose(ask: AskPgBackRest, to: datetime | None, label: str | None, timeline:
             continue
         for period in reversed(listing.restorable.periods):
             period_end = listing.latest_target(period)
-            possible_periods.append(f"from {histories.show_time(period.since)} to {histories.show_time(period_end)}")
+            end_text = f"{'the last commit before ' if period.hole else ''}{histories.show_time(period_end)}"
+            possible_periods.append(f"from {histories.show_time(period.since)} to {end_text}")
             backup = _newest_usable_backup(period, label, target_time)
             reaches_target = to is None or target_time <= period_end
             if backup is not None and reaches_target:
@@ -140,6 +141,15 @@ def _unrestorable_error(
         f"the cluster cannot be restored {' '.join(request)}",
         detail=f"it can be {', and '.join(reversed(possible_periods))}",
         hint="Without --to and --backup it is restored as far as possible.",
+    )
+
+
+def invalid_databases_error(names: Iterable[str], to: datetime, hint: str = "") -> ServerError:
+    """Returns the error for a restore whose target lies within the DROP DATABASE of these databases."""
+    return ServerError(
+        f"at {to.isoformat()} DROP DATABASE had already begun for {', '.join(sorted(names))}",
+        detail="that takes a checkpoint's time, so choose an earlier target",
+        hint=hint,
     )
 
 
@@ -200,7 +210,7 @@ def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tupl
         timeline=plan.contents.history.timeline,
         history=timelines.show(plan.contents.history),
         segment_size=plan.contents.archive.segment_size,
-        last_segment=plan.period.last,
+        last_segment=_last_segment(plan, to),
         restore_command=restore_command,
     )
     setting = f"recovery_target_time = '{to.isoformat(sep=' ')}'"
@@ -208,6 +218,15 @@ def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tupl
         f"echo {shlex.quote(setting)} >>postgresql.auto.conf",
         f"printf %s {shlex.quote(file_versions.dumps(json_codec.write_plain(target)))} >{agent_files.RESTORE_TARGET.name}",
     )
+
+
+def _last_segment(plan: RestorePlan, to: datetime) -> str:
+    """Returns `Target.last_segment`. The segments in a hole may have commits from before the one before it was archived."""
+    if plan.period.hole is None:
+        return plan.period.last
+    wal = Wal(timelines.with_ordered_switches(plan.contents.history), plan.contents.archive.segment_size)
+    number = wal.last_segment_of_backup_after(plan.period.backups, to.timestamp())
+    return "" if number is None else wal.name(number)
 
 
 def _skipped_history_files(plan: RestorePlan) -> list[str]:

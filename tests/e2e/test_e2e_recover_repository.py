@@ -1,11 +1,15 @@
 """Point-in-time recovery needs nothing but `pgctl backup enable`."""
 
+import os
 import shutil
+import signal
+from datetime import datetime
 
 import pytest
 
+from tests.e2e.archive import switch_and_wait
 from tests.e2e.backups import LONG, archive_all, backup, listing, settings
-from tests.e2e.recovery import drop_a_table, rows
+from tests.e2e.recovery import drop_a_table, moment_after_backup, rows
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 
@@ -29,3 +33,29 @@ def test_the_cluster_goes_back_and_stays_restorable(build, tmp_path, nodes):
     found = listing(cluster)
     assert not found["problems"] and not cluster.read().backup.first.gaps
     backup(cluster, "verify")
+
+
+def test_the_period_before_a_hole_ends_where_a_recovery_can(build, tmp_path):
+    """A segment is archived seconds after its last commit, and the next one is lost."""
+    cluster = build(nodes=2, settings=settings()).start()
+    leader, (standby,) = cluster.leader(), cluster.replicas()
+    (tmp_path / "repository").mkdir()
+    backup(cluster, "enable", tmp_path / "repository")
+    moment_after_backup(cluster, leader)
+    cluster.query(leader, "CREATE TABLE lost AS SELECT 1 FROM pg_sleep(1)")
+    ((committed,),) = cluster.query(leader, "SELECT clock_timestamp()")
+    cluster.query(leader, "SELECT pg_sleep(2)")
+    switch_and_wait(cluster, leader)
+    ((checkpointer,),) = cluster.query(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    os.kill(checkpointer, signal.SIGSTOP)  # so that no new backup passes the hole
+    try:
+        segment, _ = archive_all(cluster), archive_all(cluster)
+        next((tmp_path / "repository").rglob(f"{segment}-*")).unlink()
+        found = listing(cluster, code=1)
+        assert found["restorable_from"] < found["restorable_to"]
+        assert datetime.fromisoformat(found["restorable_to"]) <= committed
+        words = ("--to", found["restorable_to"], "--member", standby, "--only", "--dry-run")
+        done = cluster.pgctl("recover", *words, timeout=LONG)
+        assert done.returncode == 0, done
+    finally:
+        os.kill(checkpointer, signal.SIGCONT)

@@ -20,8 +20,8 @@ def on_terminal(command, answer):
 
 
 def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
-    production, _, spare, drill = hosts.boot(4)
-    hosts.install_packages("pgbackrest", on=(production, spare, drill))
+    production, staging, spare, drill = hosts.boot(4)
+    hosts.install_packages("pgbackrest")
     production.run(f"pgctl setup --yes --address {production.address}")
     production.sql("create table told (what text)")
     production.run("install -d -o postgres /srv/backups && PGCTL_PASSPHRASE=first pgctl backup enable /srv/backups")
@@ -36,6 +36,17 @@ def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
     drill.refuses(f"{rebuild} --yes", "the server of db1 answers")
     production.run("systemctl start pgctl-agent")
     production.eventually("pgctl resume --wait")
+
+    log.info("a copy's target lies within DROP DATABASE")
+    production.sql("create database dropped")
+    production.sql("update pg_database set datconnlimit = -2 where datname = 'dropped'")  # its first step
+    moment = production.sql("select now()")
+    production.sql("drop database dropped")
+    production.sql("select pg_sleep(1)")  # the repository's times are whole seconds
+    write_and_archive(production, "busy")
+    copy = f"{_REBUILD} --address {staging.address} --copy --yes"
+    staging.refuses(f"{copy} --to '{moment}'", "DROP DATABASE had already begun for dropped")
+    staging.crash()
 
     log.info("it cannot be reached, and writes")
     hosts.split()

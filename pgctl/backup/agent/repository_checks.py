@@ -146,6 +146,8 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
     has_new_archiver_error = archiver is not None and archiver.error not in ("", handle.state(view).archiving_error)
     if has_new_archiver_error:  # it may only mean that a reload is under way
         findings.archiving_error = _await_reload(instance).error
+    archiving_error = handle.state(view).archiving_error if findings.archiving_error is None else findings.archiving_error
+    findings.contents = handle.period_end.correct(instance, findings.contents, is_archiving=not archiving_error)
 
 
 def _read_archiver(instance: Instance, findings: _Findings) -> Archiver:

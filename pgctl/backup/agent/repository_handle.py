@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.backup import repository
+from pgctl.backup.agent.period_end import PeriodEnd
 from pgctl.backup.agent.survey import Survey
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.dcs.store import Applied
@@ -31,6 +32,7 @@ class RepositoryHandle:
         self.services = services
         self.ordinal = ordinal
         self.survey = _surveys.setdefault(services.tasks, {}).setdefault(ordinal, Survey())
+        self.period_end = PeriodEnd(ordinal)
         self._digest: tuple[View | None, str] = (None, "")
         """The view during which the digest was read, and the digest. Threads replace the pair as a whole."""
 

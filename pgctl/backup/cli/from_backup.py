@@ -31,6 +31,7 @@ from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.cli import options as cli_options
+from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt, times
 from pgctl.cli.procedures import consent, member_operations
@@ -55,7 +56,7 @@ from pgctl.primitives.errors import (
 )
 from pgctl.primitives.units import Wall, show_bytes
 from pgctl.rest import operations as core_operations
-from pgctl.setup.cli import hosts
+from pgctl.setup.cli import hosts, outcome
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.files import configuration, defaults, yaml_edit
@@ -66,6 +67,7 @@ from pgctl.setup.system.steps import Command, File, Step, edit_file, systemctl
 F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD_PATH = ("bootstrap", origin.BOOTSTRAP_METHOD)
+_INVALID_DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datconnlimit = -2"
 _GIVE_UP_AFTER = 120.0
 """Seconds for which the agent may report neither a job nor a primary."""
 _OWNED_WITHIN = 30.0
@@ -426,6 +428,18 @@ class FromBackup(Origin):
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
         else:
             _await_ownership(context, cluster)
+        if self._to is not None:
+            self._require_valid_databases(self._to)
+
+    def _require_valid_databases(self, to: datetime) -> None:
+        """Raises PgctlError if the target lies within a DROP DATABASE. The cluster runs, as the others may be wanted."""
+        login = session.agent_login(self._context, "postgres")
+        outcome.check_primary(self._context, self._member)  # it waits until the server has loaded its last pg_hba.conf
+        with session.Session.open_internal(self._member.address, self._member.port, login, "postgres") as connection:
+            names = [str(name) for (name,) in connection.run(_INVALID_DATABASES).rows]
+        if names:
+            hint = "Start over after `pgctl leave --local`. If you do not need that, `pgctl token new` adds the next host."
+            raise origin.invalid_databases_error(names, to, hint)
 
     def _require_planned_data(self, cluster: Cluster) -> None:
         """Raises PgctlError if the server has other data than planned, because an earlier run had other options."""

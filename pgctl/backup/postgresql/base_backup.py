@@ -110,7 +110,7 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
             hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
             raise ServerError("there is no restore_command", hint=hint)
         with archived_wal.fetching(instance, command) as fetcher:
-            wal = _check_wal(fetcher, source, backup, history, goal)
+            wal = _check_wal(fetcher, source, backup, backups, history, goal)
         if dry_run or not source.restore_verifies:
             _verify_backup(instance, source, backup)
         if not dry_run and goal.leader is not None:
@@ -204,7 +204,9 @@ def _run_without_deadline(instance: Instance, command: Sequence[str]) -> Finishe
     return Finished(instance.run_script(command, None, on_line=lines.append).status, tuple(lines))
 
 
-def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: TimelineHistory, goal: Goal) -> CheckedWal:
+def _check_wal(
+    fetcher: Fetcher, source: Source, backup: Backup, backups: Sequence[Backup], history: TimelineHistory, goal: Goal
+) -> CheckedWal:
     """Checks the archived WAL up to the target, and has the leader archive its newest if some is missing."""
     instance = fetcher.instance
 
@@ -220,7 +222,8 @@ def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: Timeli
             instance.run_script(command, instance.after(_ASK_WITHIN))
 
     wal = continuity.Wal(history, segments.size(instance) or continuity.SEGMENT_SIZE)
-    return wal_check.check(fetcher, wal, backup, goal.to, controldata.identifier(instance), archive_newest)
+    last_segment = wal.last_segment_of_backup_after(_backups_of_this_cluster(instance, backups), goal.to.timestamp())
+    return wal_check.check(fetcher, wal, backup, goal.to, controldata.identifier(instance), archive_newest, last_segment)
 
 
 def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -> str:

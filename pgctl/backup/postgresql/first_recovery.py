@@ -36,7 +36,7 @@ def set_target(instance: Instance) -> None:
             datetime.fromisoformat(target.to),
             target.backup.identifier,
             archive_newest=lambda: None,  # the cluster that has written the archive is not ours to ask
-            last_segment=wal.number(target.last_segment),
+            last_segment=wal.number(target.last_segment) if target.last_segment else None,
         )
     settings = wal_check.prepare_recovery(checked, history, instance.data_dir)
     if checked.timeline == target.backup.timeline:

@@ -11,11 +11,12 @@ Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4
 
 import logging
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from pgctl.backup import origin
 from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
@@ -139,7 +140,7 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options
     invalid: set[str] = set()
 
     def at_target(host: str) -> None:
-        invalid.update(invalid_databases(instance, host))
+        invalid.update(restored.invalid_databases(instance, host))
         _set_current_passwords(instance, host)
 
     if is_short_of_target or recovery_signal.exists():
@@ -161,21 +162,10 @@ def _set_current_passwords(instance: Instance, host: str) -> None:
         log.warning("the agent's roles keep the passwords of the recovery target  why=%s", error)
 
 
-def invalid_databases(instance: Instance, host: str = "") -> set[str]:
-    """Returns the databases whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
-    deadline = instance.after(_ASK_WITHIN)
-    with suppress(ServerError), connection.local(instance, "recovery", deadline, host=host) as conn:
-        return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, deadline)}
-    return set()
-
-
 def require_valid(invalid: set[str], to: datetime) -> None:
     """Raises ServerError if there are invalid databases."""
     if invalid:
-        raise ServerError(
-            f"at {to.isoformat()} DROP DATABASE had already begun for {', '.join(sorted(invalid))}",
-            detail="that takes a checkpoint's time, so choose an earlier target",
-        )
+        raise origin.invalid_databases_error(invalid, to)
 
 
 def _take_recovery_commands(staged: Path, data_dir: Path) -> dict[str, str]:

@@ -17,7 +17,7 @@ from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data as data_removal
-from pgctl.postgresql.operations import set_aside, staging
+from pgctl.postgresql.operations import restored, set_aside, staging
 from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.wal import archive
 from pgctl.primitives.errors import NotBegun, ServerError
@@ -50,7 +50,7 @@ def restore(instance: Instance, plan: Restore, conf: ServerConfig, timeline: int
         invalid_databases = recover.replay(second, conf, timeline, server_options)
         if invalid_databases:
             # A database that is invalid on the running server too was not lost by the recovery, and is no reason to fail.
-            newly_invalid = invalid_databases - recover.invalid_databases(instance)
+            newly_invalid = invalid_databases - restored.invalid_databases(instance)
             recover.require_valid(newly_invalid, plan.to)
     except ServerError:
         _remove_second_instance(instance)

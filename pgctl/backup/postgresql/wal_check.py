@@ -7,6 +7,7 @@ PostgreSQL 15, xlogrecovery.c (recoveryStopsBefore), dbcommands.c.
 """
 
 import logging
+import os
 import re
 import struct
 from collections.abc import Callable
@@ -29,6 +30,8 @@ log = logging.getLogger(__name__)
 
 _SEGMENTS_AT_ONCE = 4
 """Segments for each run of pg_waldump. It also gets the one before, in which a record may begin."""
+_SEGMENTS_BACKWARDS = 32
+"""So many segments are searched for the last transaction before the WAL ends."""
 _WAL_PAGE_SIZE = 8192
 _READ_WITHIN = 600.0
 _SYSTEM_IDENTIFIER = struct.Struct("=24xQ")
@@ -95,8 +98,9 @@ def check(
     """Reads the WAL from the backup up to the target `to`, and returns where the recovery has to stop.
 
     Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
-    when a segment is missing. `last_segment` is the number of one that was archived after `to`, if that is known. The WAL
-    may end with it, as that of a quiet cluster does, without a later transaction.
+    when a segment is missing. `last_segment` is the number of one that was completed after `to`, if that is known. The WAL
+    may end with it, as that of a quiet cluster does, without a later transaction. That does not hold if the segment is full:
+    the cluster was writing then, and has gone on to do so while the segment waited for the archiver.
 
     It fetches and scans a few segments at a time, until it has seen a transaction that ended after `to`, and has all the
     segments that make the backup consistent. `archive_newest` has the leader archive its newest WAL.
@@ -118,18 +122,42 @@ def check(
         has_all_needed_wal = bool(search.first_later_lsn) and is_consistent
         if not problem or has_all_needed_wal:  # a missing or bad segment matters only if it is still needed
             continue
-        if is_consistent and last_segment is not None and next_segment > last_segment:
-            log.warning("no transaction after the recovery target is archived  last=%s", search.last_time or "in the backup")
-            break
+        has_last_segment = last_segment is not None and next_segment > last_segment
         if not has_asked_leader:
             archive_newest()
             has_asked_leader = True
         elif search.has_reached_target and is_consistent:
             # No later transaction is archived, but the last one ended exactly at the target, so nothing is missing.
             break
+        elif is_consistent and has_last_segment and _was_switched(_segment_path(fetcher, wal, first_on_disk)):
+            log.warning("no transaction after the recovery target is archived  last=%s", search.last_time or "in the backup")
+            break
         else:
             raise _target_unreachable(problem, search, consistent=is_consistent)
     return _stopping_point(search, wal, backup)
+
+
+def _was_switched(segment: Path) -> bool:
+    """Returns whether the segment was ended early, as by archive_timeout or a backup. The rest of it is zeros then."""
+    with segment.open("rb") as file:
+        file.seek(-_WAL_PAGE_SIZE, os.SEEK_END)
+        return not any(file.read())
+
+
+def last_transaction_time(fetcher: Fetcher, wal: Wal, numbers: range) -> float | None:
+    """Returns when the last transaction in these segments ended, in seconds since 1970. Raises ServerError.
+
+    It returns None if the last few of them have none.
+    """
+    search = TargetSearch(datetime.max.replace(tzinfo=UTC))
+    for number in reversed(numbers[-_SEGMENTS_BACKWARDS:]):
+        if problem := _fetch_segment(fetcher, wal, number, identifier=""):
+            raise ServerError(problem)
+        _scan_segments(fetcher, wal, range(number, number + 1), search, needed=range(0))
+        _segment_path(fetcher, wal, number).unlink()
+        if search.last_time:
+            return datetime.fromisoformat(search.last_time).replace(tzinfo=UTC).timestamp()
+    return None
 
 
 def _stopping_point(search: TargetSearch, wal: Wal, backup: Backup) -> CheckedWal:

@@ -141,6 +141,9 @@ def _prepare_restored_data(
     server_arguments = outside_links.NO_WORKERS if is_copy else ()
     recovery = _recovery_settings(method)
     with restored.running_privately(instance, recovery, conf, extra=server_arguments, tcp=needs_tcp) as host:
+        if invalid := ", ".join(sorted(restored.invalid_databases(instance, host))):
+            # This fails nothing: the DROP may have been interrupted long ago, and then no target would do.
+            log.error("DROP DATABASE had begun, so only an earlier recovery target has these databases  names=%s", invalid)
         if is_copy:
             copy_isolation.switch_off(instance, host)
         _create_roles(instance, section, host)

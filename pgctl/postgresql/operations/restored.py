@@ -38,6 +38,7 @@ _PRIVATE_HBA = "local all all trust\nhost all all samehost md5\n"
 
 _SOCKET_DIRECTORY_PREFIX = "pgctl-restore-"
 _QUERY_TIMEOUT_S = 2.0
+_CATALOG_TIMEOUT_S = 10.0
 _POLL_INTERVAL = Seconds(0.5)
 
 
@@ -99,6 +100,14 @@ def replay(
     with running_privately(instance, recovery, conf, extra=arguments) as host:
         inspect(host)
         instance.progress("ending the recovery")
+
+
+def invalid_databases(instance: Instance, host: str = "") -> set[str]:
+    """Returns the databases whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
+    deadline = instance.after(_CATALOG_TIMEOUT_S)
+    with suppress(ServerError), connection.local(instance, "recovery", deadline, host=host) as conn:
+        return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, deadline)}
+    return set()
 
 
 def _await_resume(instance: Instance, host: str) -> None:

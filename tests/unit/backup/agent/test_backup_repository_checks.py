@@ -27,6 +27,7 @@ def handle(tmp_path, monkeypatch):
     made.state.return_value = RepositoryState("/r")
     made.update = lambda change: change(made.state())
     made.survey.step.return_value = False
+    made.period_end.correct = lambda _, contents, **__: contents
     monkeypatch.setattr(repository_checks, "is_primary", lambda _: True)
     return made
 
