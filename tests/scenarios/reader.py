@@ -53,6 +53,7 @@ leader-slots feed 7  b 7  [broken feed] [copyable x] [marked x] [plain x]
 permanent feed  [logical app pgoutput]  [for standby]     in the setting `slots`
 ignore name x  plugin y                        a matcher of `ignore_slots`
 status-slots  b 0/50  c 0/60                   positions in /status;  retained b c, lost-slots feed: names there
+awaited-slot b                                 /status says that the consumers of the primary a wait for this slot
 promise  b 12  [slots c:0/50]                  to whom, seconds left, with what positions of slots
 promise  unknown 5                             an agent that began so long ago
 round  agreed b,c  refused d                   what members answered to this one, which leads without the DCS
@@ -128,7 +129,7 @@ from pgctl.model.server.server_state import (
     WalSender,
 )
 from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
-from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.cluster import Cluster, Consumers, Leader, Revision, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.model.stored.leader_record import LeaderRecord
@@ -581,6 +582,12 @@ def lost_slots(draft: Draft, words: Words) -> None:
     draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(lost_slots=(words.first(),)))
 
 
+def awaited_slot(draft: Draft, words: Words) -> None:
+    assert draft.cluster is not None
+    consumers = Consumers("a", 1, awaited=(words.first(),))
+    draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(consumers=consumers))
+
+
 def peer(draft: Draft, words: Words) -> None:
     line, reachable, down = words.value("timeline"), not words.flag("unreachable"), words.flag("down")
     state = State.STOPPED if down else State.RESTARTING if words.flag("restarting") else State.RUNNING
@@ -802,6 +809,7 @@ READERS = {
     "leader-slots": leader_slots,
     "retained": retained,
     "lost-slots": lost_slots,
+    "awaited-slot": awaited_slot,
     "peer": peer,
     "nopeers": nopeers,
     "predecessor": predecessor,

@@ -57,19 +57,9 @@ def published(view: ReadView) -> tuple[str, ...]:
 
 
 def _wanted(view: ReadView) -> set[str]:
-    """Returns the slots of the standbys that may be promoted, if they stream from here or commits wait for them anyway.
-
-    If the server cannot say which of them stream, their member keys do.
-    """
-    candidates = [
-        member
-        for member in wanted_slots.members_without_nostream(view)
-        if not member.tags.nofailover and member.name != view.me
-    ]
-    if not view.server.queried:
-        followers = (member for member in candidates if wanted_slots.should_stream_from_here(view, member, leading=True))
-        return {slot_name(member.name) for member in followers if member.replication_state == "streaming"}
+    """Returns the slots of the standbys that may be promoted, if they stream from here or commits wait for them anyway."""
+    candidates = {name for name, member in wanted_slots.owners(view).items() if not member.tags.nofailover}
     physical = [slot for slot in view.server.slots if slot.type == wanted_slots.PHYSICAL]
-    streaming = {slot.name for slot in physical if slot.active} & {slot_name(member.name) for member in candidates}
+    streaming = {slot.name for slot in physical if slot.active} & candidates
     synchronous = {slot_name(name) for name in view.cluster.sync.standbys} if view.cluster.synchronous else set()
     return streaming | (synchronous & {slot.name for slot in physical} & set(published(view)))

@@ -49,6 +49,7 @@ from pgctl.model.server.server_config import (
     WantedSlot,
     has_failover_slots,
     logical_slot_method,
+    standby_can_decode,
 )
 from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.wal.lsns import Lsn
@@ -70,16 +71,15 @@ class CopiedSlots(NamedTuple):
 
 def copy_method(view: ReadView) -> LogicalSlotMethod:
     """Returns how this standby gets a permanent logical slot: synchronized by PostgreSQL, created here, or copied."""
-    return logical_slot_method(
-        view.server.version, synchronized=not _slot_sync_is_off(view) and cascading_upstream(view) is None
-    )
+    synchronized = _uses_failover_slots(view) and cascading_upstream(view) is None
+    return logical_slot_method(view.server.version, synchronized=synchronized)
 
 
-def _slot_sync_is_off(view: View) -> bool:
-    """Returns whether the operator has switched `sync_replication_slots` off."""
+def _uses_failover_slots(view: View) -> bool:
+    """Returns whether the server has failover slots, and the operator has not switched `sync_replication_slots` off."""
     parameters = view.settings.postgresql.get("parameters")
     value = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
-    return str(value).lower() in ("off", "false", "no", "0")
+    return has_failover_slots(view.server.version) and str(value).lower() not in ("off", "false", "no", "0")
 
 
 def cascading_upstream(view: ReadView) -> Member | None:
@@ -94,7 +94,7 @@ def wanted_here(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that should exist on this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
-    uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
+    uses_failover_slots = _uses_failover_slots(view)
     return {name: replace(slot, failover=uses_failover_slots) for name, slot in wanted_slots.permanent_logical(view).items()}
 
 
@@ -114,11 +114,11 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
     method = copy_method(view)
     existing = {slot.name: slot for slot in view.server.slots}
     defined = wanted_here(view)
-    missing = [slot for name, slot in defined.items() if name not in existing and name in view.cluster.status.slots]
-    create = tuple(replace(slot, failover=False) for slot in missing if _must_create_own_slot(view, method, slot.name))
+    create = tuple(replace(defined[name], failover=False) for name in _missing(view) if _must_create_own_slot(view, name))
     targets = {name: _advance_target(view, slot) for name, slot in existing.items() if name in defined}
     advance = tuple((defined[name], target) for name, target in targets.items() if target is not None)
-    unproven_copies = _unproven_copies(view, defined) if method is LogicalSlotMethod.COPIED else ()
+    copies = [name for name in defined if name in existing] if method is LogicalSlotMethod.COPIED else []
+    unproven_copies = [name for name in copies if name not in view.recall(CopiedSlots).ready_slots]
     # The leader's server is asked whether the missing slots can be copied, and whether its own are failover slots.
     check_copyable = _missing_copies(view)
     check_failover = _not_yet_synced(view, defined) if method is LogicalSlotMethod.SYNCHRONIZED else ()
@@ -135,18 +135,17 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
     )
 
 
-def _unproven_copies(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[str, ...]:
-    """Returns the slots that were copied to this standby, and are not yet known to be ready."""
+def _missing(view: ReadView) -> tuple[str, ...]:
+    """Returns the slots that the leader has, and that this standby should keep and lacks."""
     existing = {slot.name for slot in view.server.slots}
-    return tuple(name for name in defined if name in existing and name not in view.recall(CopiedSlots).ready_slots)
+    return tuple(name for name in wanted_here(view) if name not in existing and name in view.cluster.status.slots)
 
 
-def _must_create_own_slot(view: ReadView, method: LogicalSlotMethod, name: str) -> bool:
+def _must_create_own_slot(view: ReadView, name: str) -> bool:
     """Returns whether this standby has to create the slot itself, because it is neither synchronized nor copied."""
-    if method is LogicalSlotMethod.SYNCHRONIZED:
-        # PostgreSQL synchronizes a slot only if the leader's is a failover slot.
+    if copy_method(view) is LogicalSlotMethod.SYNCHRONIZED:  # PostgreSQL synchronizes only failover slots
         return view.logical is not None and name in view.logical.not_failover
-    return method is LogicalSlotMethod.CREATED
+    return copy_method(view) is LogicalSlotMethod.CREATED
 
 
 def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
@@ -181,18 +180,10 @@ def _not_yet_synced(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[
 def _plan_on_primary(view: ReadView) -> LogicalPlan:
     """Plans to create the missing slots, unless they are lost, and to turn the existing ones into failover slots."""
     defined = wanted_here(view)
-    existing = {slot.name: slot for slot in view.server.slots}
-    slots_are_unknown = bool(view.server.problem)
-    create = tuple(
-        slot
-        for name, slot in defined.items()
-        if not (name in existing or slots_are_unknown or name in lost_slots.names(view))
-    )
-    make_failover = tuple(
-        name
-        for name, slot in existing.items()
-        if name in defined and defined[name].failover and _can_become_failover_slot(view, slot)
-    )
+    taken = {*(slot.name for slot in view.server.slots), *lost_slots.names(view)}
+    create = () if view.server.problem else tuple(slot for name, slot in defined.items() if name not in taken)
+    for_failover = (slot for slot in view.server.slots if slot.name in defined and defined[slot.name].failover)
+    make_failover = tuple(slot.name for slot in for_failover if _can_become_failover_slot(view, slot))
     return LogicalPlan(create=create, make_failover=make_failover)
 
 
@@ -241,19 +232,11 @@ def is_ready(view: ReadView, slot: Slot) -> bool:
     return slot.name in view.recall(CopiedSlots).ready_slots or _consumer_has_reached(view, slot)
 
 
-def _version_copies_slots(view: View) -> bool:
-    """Returns whether a standby of this PostgreSQL version gets its slots as copies of the leader's files."""
-    return logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED
-
-
 def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
     """Returns whether the consumer has reached the position at which a slot that this standby created begins."""
     start_lsn = slot.confirmed_flush_lsn
-    return (
-        not _version_copies_slots(view)
-        and start_lsn is not None
-        and start_lsn <= view.cluster.status.slots.get(slot.name, 0)
-    )
+    has_reached = start_lsn is not None and start_lsn <= view.cluster.status.slots.get(slot.name, 0)
+    return has_reached and standby_can_decode(view.server.version)
 
 
 def unready_names(view: View) -> tuple[str, ...]:
@@ -293,10 +276,7 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
         return slot.name in lost_slots.names(view)
     # A standby receives WAL only once it has replayed all of its own. Until then `lsn` may not be the end of its WAL.
     consumer_is_ahead = view.server.receive_lsn is not None and consumer_lsn > (view.server.lsn or 0)
-    if consumer_is_ahead:
-        return True
-    is_copy = _version_copies_slots(view)
-    return not is_copy and not is_ready(view, slot)
+    return consumer_is_ahead or (standby_can_decode(view.server.version) and not is_ready(view, slot))
 
 
 def promotion_warnings(view: View) -> tuple[str, ...]:
@@ -328,9 +308,10 @@ def observe(view: View) -> CopiedSlots:
     if last_read_view is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return remembered
     existing = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
-    still_ready = remembered.ready_slots if same_leader or not _version_copies_slots(view) else ()
+    are_copies = not standby_can_decode(view.server.version)
+    still_ready = remembered.ready_slots if same_leader or not are_copies else ()
     # A primary's own slots stay ready when it becomes a standby. Up to version 15 they need the proof for copies.
-    all_are_ready = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
+    all_are_ready = view.server.phase is Phase.PRIMARY and not are_copies
     ready_slots = [
         slot.name
         for slot in existing
@@ -374,12 +355,8 @@ def names_to_copy(view: ReadView) -> tuple[str, ...]:
 
 def _missing_copies(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that this streaming standby lacks and can get only as copies, unless it has tried recently."""
-    if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
-        return ()
-    if view.now < view.recall(CopiedSlots).next_copy_allowed_at or view.server.replication_state != "streaming":
-        return ()
-    existing = {slot.name for slot in view.server.slots}
-    return tuple(name for name in wanted_here(view) if name not in existing and name in view.cluster.status.slots)
+    needs_copies = view.server.replication_state == "streaming" and copy_method(view) is LogicalSlotMethod.COPIED
+    return _missing(view) if needs_copies and view.now >= view.recall(CopiedSlots).next_copy_allowed_at else ()
 
 
 def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
@@ -390,20 +367,15 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     if not view.settings.uses_slots or view.settings.standby_cluster is not None:
         return conf
     is_defined = any(slot.type == wanted_slots.LOGICAL for slot in wanted_slots.permanent(view).values())
-    uses_failover_slots = is_defined and has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if conf.standby:
-        return (
-            _with_standby_slot_settings(view, conf, leader, uses_failover_slots=uses_failover_slots) if is_defined else conf
-        )
-    has_failover_slot = any(slot.failover for slot in view.server.slots)
-    if uses_failover_slots or has_failover_slot or awaited_standbys.published(view):
+        return _with_standby_slot_settings(view, conf, leader) if is_defined else conf
+    has_failover_slot = (is_defined and _uses_failover_slots(view)) or any(slot.failover for slot in view.server.slots)
+    if has_failover_slot or awaited_standbys.published(view):
         return replace(conf, confirm_slots=awaited_standbys.for_parameter(view))
     return conf
 
 
-def _with_standby_slot_settings(
-    view: ReadView, conf: ServerConfig, leader: Upstream | None, *, uses_failover_slots: bool
-) -> ServerConfig:
+def _with_standby_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
     """Returns a standby's `conf` with the feedback that protects logical slots, and with the way to get them."""
     last_conf = view.memory.conf
     if last_conf is not None and last_conf.standby and view.cluster.leader is None:
@@ -421,7 +393,7 @@ def _with_standby_slot_settings(
     return replace(
         conf,
         hot_standby_feedback=keeps_slots or relays_feedback or conf.hot_standby_feedback,
-        sync_slots=keeps_slots and uses_failover_slots and cascading_upstream(view) is None,
+        sync_slots=keeps_slots and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED,
         copy_slots=tuple(sorted(wanted_here(view))) if keeps_slots else (),
         leader=leader if keeps_slots else None,
     )

@@ -10,7 +10,7 @@ may lose WAL that is only written.
 
 A standby advances the slot that it keeps for the leader only as far as its own last restartpoint. After a failover the
 former leader is rewound to the last checkpoint that both share, and must replay all WAL from there. That checkpoint is no
-older than the restartpoint.
+older than the restartpoint. If that WAL exceeds the free space, the standby keeps none of it.
 
 An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for ever. If its member
 gets its WAL elsewhere, it is created again without one. Otherwise the WAL is still needed, and only the xmin is
@@ -70,7 +70,9 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     clear_xmin = tuple(name for name in existing if steps[name] is Step.CLEAR_XMIN)
     give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
     remaining = [slot for name, slot in existing.items() if name in wanted and name not in drop]
-    advance = _advances(view, remaining, give_up, leading=leading)
+    targets = {slot.name: _advance_target(view, slot, leading=leading) for slot in remaining}
+    targets |= dict.fromkeys(give_up, local_position(view))
+    advance = tuple((name, target) for name, target in targets.items() if target is not None)
     notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
     # A logical slot that is given up is lost, like one that a failover has left behind.
     abandoned = (name for name in drop if existing[name].plugin and unknown_slots.has_had_consumer(view, existing[name]))
@@ -94,23 +96,12 @@ def plan_without_reading(view: View, positions: Mapping[str, int]) -> SlotPlan:
     return SlotPlan(advance=tuple((slot.name, lsn) for slot, lsn in targets if slot.restart_lsn and lsn > slot.restart_lsn))
 
 
-def _advances(
-    view: ReadView, remaining: list[Slot], given_up: tuple[str, ...], *, leading: bool
-) -> tuple[tuple[str, Lsn], ...]:
-    """Returns the name and new position of each slot to advance. A slot that is given up gets this server's position."""
-    targets = {slot.name: _advance_target(view, slot, leading=leading) for slot in remaining}
-    targets |= dict.fromkeys(given_up, local_position(view))
-    return tuple((name, target) for name, target in targets.items() if target is not None)
-
-
 def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, leading: bool) -> Step:
     """Returns what to do with an existing slot. `definition` is None if the slot is not wanted."""
-    if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
-        return Step.KEEP
-    if lost_slots.is_placeholder(view, slot):
+    if droppable.reason_to_keep(view, slot) or _is_left_alone(view, slot):
         return Step.KEEP
     if definition is None:
-        return Step.DROP if _is_unwanted(view, slot, definition) and not _may_have_consumer(view, slot) else Step.KEEP
+        return Step.KEEP if _may_be_meant_to_stay(view, slot) or _may_have_consumer(view, slot) else Step.DROP
     if differs_from_definition(slot, definition) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
@@ -129,16 +120,9 @@ def _may_have_consumer(view: ReadView, slot: Slot) -> bool:
     return not uses_up_ids and not _exceeds_free_space(view, slot.restart_lsn)
 
 
-def _is_unwanted(view: ReadView, slot: Slot, definition: WantedSlot | None) -> bool:
-    """Returns whether nothing but its client or maintenance mode keeps the slot as it is."""
-    if definition is not None and not differs_from_definition(slot, definition):
-        return False
-    if droppable.lasting_reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
-        return False
-    if lost_slots.is_placeholder(view, slot):
-        return False
-    may_be_meant_to_stay = wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
-    return definition is not None or not may_be_meant_to_stay
+def _may_be_meant_to_stay(view: ReadView, slot: Slot) -> bool:
+    """Returns whether a setting that cannot be understood may be meant to keep this slot."""
+    return wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
 
 
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
@@ -192,8 +176,8 @@ def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
     return slot.type == wanted_slots.PHYSICAL or (follows_a_leader and slot.name in view.cluster.status.slots)
 
 
-def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
-    """Returns whether the agent must leave the slot alone, because it is a failover slot (PostgreSQL 17).
+def _is_left_alone(view: ReadView, slot: Slot) -> bool:
+    """Returns whether the slot is the placeholder of a lost one, or a failover slot, which PostgreSQL manages.
 
     There are two cases in which the agent does manage a failover slot:
     - A standby cluster has no use for a slot that is recorded as lost, since it only retains WAL. The agent may drop it,
@@ -203,7 +187,7 @@ def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
     is_lost_in_standby_cluster = view.settings.standby_cluster is not None and slot.name in lost_slots.names(view)
     if is_lost_in_standby_cluster:
         return slot.synced
-    return slot.failover and not logical_slots.blocks_slot_sync(view, slot)
+    return lost_slots.is_placeholder(view, slot) or (slot.failover and not logical_slots.blocks_slot_sync(view, slot))
 
 
 def _owner_should_stream_from_here(view: ReadView, name: str, *, leading: bool) -> bool:
@@ -222,24 +206,15 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
         # so the slot must stay where it is.
         return None
     target = min(owner_position(view, slot.name), local_position(view))
-    if slot.name == slot_name(view.cluster.leader_name or ""):
-        target = min(target, _oldest_lsn_for_rewind(view, slot.restart_lsn))
+    is_for_rewind = slot.name == slot_name(view.cluster.leader_name or "")
+    if is_for_rewind and view.server.redo_lsn and not _exceeds_free_space(view, slot.restart_lsn):
+        target = min(target, view.server.redo_lsn)
     return target if target > slot.restart_lsn else None
 
 
 def _is_owner_absent(view: ReadView, name: str) -> bool:
     """Returns whether the slot is kept for a member, or a partner cluster, that is not among the present owners."""
     return name in wanted_slots.member_slot_names(view) and name not in wanted_slots.owners(view)
-
-
-def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
-    """Returns from where this standby keeps WAL for a rewind of the leader: from its last restartpoint.
-
-    If the WAL since `kept_from` exceeds the free space, it keeps none, and the result is its present position.
-    """
-    server = view.server
-    fits_on_disk = server.disk is None or local_position(view) - kept_from <= server.disk.wal_free
-    return server.redo_lsn if server.redo_lsn and fits_on_disk else local_position(view)
 
 
 def owner_position(view: ReadView, name: str) -> Lsn:
@@ -258,11 +233,8 @@ def local_position(view: View) -> Lsn:
 
 
 def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
-    """Yields a sentence for each thing that an operator should know. Its text stays the same while it is true."""
-    members_by_slot: dict[str, list[str]] = {}
-    for member in wanted_slots.members_without_nostream(view):
-        members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
-    yield from _configuration_notes(view, members_by_slot)
+    """Returns a sentence for each thing that an operator should know. Its text stays the same while it is true."""
+    yield from _configuration_notes(view)
     for slot in view.server.slots:
         if (slot.name in dropped or slot.active) and _is_undeclared(view, slot, wanted.get(slot.name)):
             yield f"replication slot {slot.name} belongs to no member and no setting: {_describe_fate(view, slot)}"
@@ -277,8 +249,11 @@ def _describe_fate(view: ReadView, slot: Slot) -> str:
     return "its consumer is gone, and it is given up before the disk fills or transaction IDs run out"
 
 
-def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) -> Iterator[str]:
-    """Yields a sentence for each clash of slot names, and for each invalid definition of a permanent slot."""
+def _configuration_notes(view: ReadView) -> Iterator[str]:
+    """Returns a sentence for each clash of slot names, and for each invalid definition of a permanent slot."""
+    members_by_slot: dict[str, list[str]] = {}
+    for member in wanted_slots.members_without_nostream(view):
+        members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
     for name, members in members_by_slot.items():
         if len(members) > 1:
             yield f"members {' and '.join(members)} have one slot name, {name}: rename all but one of them"
@@ -309,15 +284,10 @@ def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
 
 
 def _is_undeclared(view: ReadView, slot: Slot, definition: WantedSlot | None) -> bool:
-    return (
-        _is_unwanted(view, slot, definition)
-        and slot.name not in wanted_slots.owners(view)
-        and _is_of_outside_client(view, slot)
-    )
-
-
-def _is_of_outside_client(view: ReadView, slot: Slot) -> bool:
-    """Returns False for the slots that the agents have made, and for one that a base backup is using."""
+    """Returns whether no setting keeps this slot, and it is an outside client's: not an agent's, nor a base backup's."""
+    is_declared = not differs_from_definition(slot, definition) if definition else _may_be_meant_to_stay(view, slot)
+    if is_declared or droppable.lasting_reason_to_keep(view, slot) or _is_left_alone(view, slot):
+        return False
     is_unused_copy = not slot.active and slot.name in wanted_slots.permanent(view)
     is_made_by_agent = is_unused_copy or unknown_slots.is_made_by_agent(view, slot)
     clients = (sender.application_name for sender in view.server.senders if sender.slot == slot.name)

@@ -15,13 +15,13 @@ from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.overview import strays
+from pgctl.model.server.server_config import standby_can_decode
 from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 FIRST_USE_WITHIN = 10.0
 """Seconds that a consumer has to connect to the logical slot that it has just created."""
-_STANDBY_DECODES_SINCE = 160000
 
 
 class Unused(NamedTuple):
@@ -84,7 +84,7 @@ def has_had_consumer(view: ReadView, slot: Slot) -> bool:
     if view.another_leads or slot.temporary or slot.name in use.unused or slot.name in use.own:
         return False
     is_standby_leader = view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY
-    if is_standby_leader and slot.type == wanted_slots.LOGICAL and view.server.version < _STANDBY_DECODES_SINCE:
+    if is_standby_leader and slot.type == wanted_slots.LOGICAL and not standby_can_decode(view.server.version):
         return False
     is_known = slot.name in view.settings.slots or slot.name in wanted_slots.owners(view)
     return not (is_known or is_made_by_agent(view, slot))

@@ -184,12 +184,8 @@ def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
     if not view.settings.uses_slots or not view.settings.slots:
         return {}
     member_slots = {*owners(view), slot_name(view.me)}
-    return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in member_slots}
-
-
-@derived
-def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
-    return tuple(slot for slot in _slots_of_primary_cluster(settings).values() if slot.type == LOGICAL)
+    defined = _slots_of_primary_cluster(view.settings)
+    return {name: slot for name, slot in defined.items() if slot.type == LOGICAL and name not in member_slots}
 
 
 def member_slot_names(view: ReadView) -> tuple[str, ...]:

@@ -255,11 +255,13 @@ def has_failover_slots(version: int) -> bool:
     return version >= 170000
 
 
-def logical_slot_method(version: int, *, synchronized: bool) -> LogicalSlotMethod:
-    """Returns the best method for this server_version_num. If `synchronized`, PostgreSQL's own may be used.
+def standby_can_decode(version: int) -> bool:
+    """Whether a standby of this server_version_num can decode its WAL, and so create logical slots (PostgreSQL 16)."""
+    return version >= 160000
 
-    From 16 on a standby can decode, and so create logical slots.
-    """
+
+def logical_slot_method(version: int, *, synchronized: bool) -> LogicalSlotMethod:
+    """Returns the best method for this server_version_num. If `synchronized`, PostgreSQL's own may be used."""
     if synchronized and has_failover_slots(version):
         return LogicalSlotMethod.SYNCHRONIZED
-    return LogicalSlotMethod.CREATED if version >= 160000 else LogicalSlotMethod.COPIED
+    return LogicalSlotMethod.CREATED if standby_can_decode(version) else LogicalSlotMethod.COPIED
