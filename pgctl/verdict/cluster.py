@@ -6,6 +6,7 @@ from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover.election import Reason
 from pgctl.model.members.member import Member, State, slot_name
 from pgctl.model.overview import agent_advice, restarts
+from pgctl.model.server import saved_slots
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_bytes, show_list
@@ -93,7 +94,7 @@ def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tup
             f"or give up the rollback with `{reading.command('upgrade', '--finish')}`"
         )
     else:
-        owner = "another program"
+        owner = "a lost logical slot, as its copy" if name.startswith(saved_slots.PREFIX) else "another program"
         drop = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
         remedy = _CONSUME_OR_DROP.format(drop)
     return owner, remedy

@@ -38,7 +38,9 @@ STATUS = Status(
     confirmed={"pg2": LAG + 8},
     current_site="north",
     conn_url="postgres://192.0.2.1:5432/postgres",
-    consumers=Consumers("pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",), claimed=2),
+    consumers=Consumers(
+        "pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",), claimed=2, ignored={"audit": "pg1"}
+    ),
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)
 HISTORY = History((HistoryLine(1, LAG, "no recovery target specified", LATER, "pg1"),), known=True)
@@ -91,6 +93,7 @@ STANDBY = Member(
     agent_has_no_session=True,
     warnings=("its clock is wrong",),
     unready_slots=("orders",),
+    final_wal_end=(1, LAG),
     hazard="lacks a library",
     backend_crashes=BackendCrashes(2, 1e9),
     archive_problems=("the archive is full",),

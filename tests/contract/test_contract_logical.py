@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.model.server import saved_slots
 from pgctl.model.server.server_config import (
     LogicalPlan,
     LogicalResult,
@@ -22,7 +23,7 @@ from pgctl.model.server.server_config import (
 from pgctl.model.server.server_state import DiskSpace, Slot
 from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.slots import full_disk
+from pgctl.postgresql.slots import full_disk, gaps
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.sql import connection, observations
@@ -334,6 +335,58 @@ def test_a_promotion_stops_the_streams_that_may_have_a_gap(pair: tuple[Member, M
     assert reported() == 1
     beta.sql("ALTER SUBSCRIPTION hasty ENABLE; ALTER SUBSCRIPTION hasty DISABLE")
     assert reported() == 0
+
+
+def test_a_saved_slot_continues_in_its_database_where_its_consumer_stood(pair: tuple[Member, Member]) -> None:
+    alpha, _ = pair  # as a former primary, it has a slot of its own on every version
+    feed = replace(FEED, database="template1")
+
+    def in_database(sql: str) -> list[tuple[object, ...]]:
+        with connection.local(alpha.server.configured(), "test", soon(), database="template1") as conn:
+            return conn.rows(sql, None, soon())
+
+    in_database("CREATE TABLE public.t (n int)")
+    keep(alpha, LogicalPlan(create=(feed,)))
+    in_database("INSERT INTO public.t VALUES (1)")
+    alpha.server.stop(StopMode.IMMEDIATE, deadline=soon())
+    copy = saved_slots.name("feed", *alpha.look().wal_end)
+    alpha.server.start(replace(conf_of(alpha), standby=True), deadline=soon())
+    streams = StreamsToStop(("feed",), saved=("feed",), timeline=1)
+    alpha.server.promote(stop_streams=streams, deadline=soon(), point_of_no_return=lambda: True)
+    assert (slot_of(alpha).type, slot_of(alpha, copy).type) == ("physical", "logical")
+    in_database("INSERT INTO public.t VALUES (2)")
+    for _ in range(2):
+        alpha.server.change_slots(SlotPlan(resume=((feed, copy),)))
+    assert [slot.name for slot in alpha.look().slots if slot.plugin] == ["feed"]
+    rows = in_database("SELECT data FROM pg_logical_slot_get_changes('feed', NULL, NULL) WHERE data ~ '^table'")
+    assert [str(text)[-1] for (text,) in rows] == ["1", "2"]
+
+
+def test_a_subscription_that_already_runs_is_stopped_once_the_server_gives_a_session(
+    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alpha, beta = pair
+    alpha.sql("CREATE ROLE reader LOGIN REPLICATION PASSWORD 'reader'")
+    publisher = f"host=127.0.0.1 port={alpha.look().port} dbname=postgres user=reader password=reader"
+    alpha.sql("CREATE PUBLICATION p")
+    alpha.sql(f"CREATE SUBSCRIPTION s CONNECTION '{publisher}' PUBLICATION p WITH (connect = false)")
+    alpha.sql("ALTER SUBSCRIPTION s ENABLE")
+    assert beta.caught_up(alpha)
+
+    def refuse(*_: object) -> Connection:
+        raise ServerError("too many clients")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(gaps, "_connect", refuse)
+        streams = StreamsToStop(subscriptions=Subscriptions.ALL)
+        beta.server.promote(stop_streams=streams, deadline=soon(), point_of_no_return=lambda: True)
+        alpha.sql("ALTER SUBSCRIPTION s DISABLE")
+        alpha.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')")
+        streaming = "SELECT 1 FROM pg_stat_subscription WHERE received_lsn IS NOT NULL"
+        wait_for(lambda: bool(beta.sql(streaming)), what="the worker to stream")
+    beta.look()
+    assert beta.sql("SELECT subenabled FROM pg_subscription") == [(False,)]
+    wait_for(lambda: not beta.sql(streaming), what="the worker to stop")
 
 
 def test_what_a_killed_copy_left_is_swept_away(pair: tuple[Member, Member]) -> None:

@@ -49,7 +49,7 @@ from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
 from pgctl.primitives.units import Instant
 from tests.sim import changes_model, logical_model, stored, workload_model
-from tests.sim.postgres_model import RECORD, Server, records, server_name
+from tests.sim.postgres_model import RECORD, Server, position, records, server_name
 from tests.sim.record import StartFailed
 from tests.sim.record_agents import ConsumerContinued, PromotionWaited, RewindLackedWal, Rewound, SlotChanged
 from tests.sim.record_procedures import ChangeTried
@@ -321,6 +321,8 @@ class LocalServer:
         server = self.model
         before = set(server.slots)
         server.change_slots(plan)
+        if logical_model.resume(server, plan):
+            self._note_consumer(server)
         for name in sorted(before - set(server.slots)):
             self.world.note(SlotChanged(self.world.now, server.name, name, False))
 
@@ -515,11 +517,14 @@ class LocalServer:
             timeline = max(server.timeline + 1, timeline)
             while timeline in self.world.foreign_timelines:
                 timeline += 1
-            logical_model.stop(server, stop_streams)
-            if (gap := logical_model.gap(server, self.world.servers.values())) is not None:
-                self.world.note(ConsumerContinued(self.world.now, server.name, gap))
+            logical_model.stop(server, stop_streams, position(len(server.wal)))
+            self._note_consumer(server)
             server.promote(timeline)
             self.world.at(self._seldom(0.1, 1.0, 8.0) + SPREAD * server.dirty, lambda: self._first_checkpoint(number))
+
+    def _note_consumer(self, server: Server) -> None:
+        if (gap := logical_model.gap(server, self.world.servers.values())) is not None:
+            self.world.note(ConsumerContinued(self.world.now, server.name, gap))
 
     def _first_checkpoint(self, number: int) -> None:
         """From then on pg_control carries the new timeline."""

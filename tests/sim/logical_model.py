@@ -8,7 +8,8 @@ each record as soon as the primary has flushed it, and confirms it later.
 from collections.abc import Iterable
 from typing import Any
 
-from pgctl.model.server.server_config import LogicalPlan, StreamsToStop
+from pgctl.model.server import saved_slots
+from pgctl.model.server.server_config import LogicalPlan, SlotPlan, StreamsToStop
 from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.wal.lsns import Lsn
 
@@ -28,16 +29,28 @@ def shown(server: Any, position: Any) -> tuple[Slot, ...]:
 def consume(server: Any) -> None:
     """The consumer of a primary's slots goes on."""
     for name, at in server.logical.items():
-        server.logical[name] = max(at, server.flushed - BEHIND)
+        if not name.startswith(saved_slots.PREFIX):
+            server.logical[name] = max(at, server.flushed - BEHIND)
     if FEED in server.logical and server.flushed:
         server.sent = (server.timeline, server.flushed, server.wal[server.flushed - 1])
 
 
-def stop(server: Any, streams: StreamsToStop) -> None:
+def stop(server: Any, streams: StreamsToStop, fork: Lsn) -> None:
     """A promotion replaces these slots by placeholders."""
     for name in streams.slots:
-        server.logical.pop(name, None)
+        at = server.logical.pop(name, None)
+        if at is not None and name in streams.saved:
+            server.logical[saved_slots.name(name, streams.timeline, fork)] = at
         server.placeholders.add(name)
+
+
+def resume(server: Any, plan: SlotPlan) -> bool:
+    """Saved copies replace their placeholders. Returns whether there was any."""
+    copies = {slot.name: copy for slot, copy in plan.resume if copy in server.logical}
+    for name, copy in copies.items():
+        server.logical[name] = server.logical.pop(copy)
+        server.placeholders.discard(name)
+    return bool(copies)
 
 
 def gap(promoted: Any, servers: Iterable[Any]) -> str | None:

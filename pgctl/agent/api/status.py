@@ -154,7 +154,7 @@ def status(
         undeclared_slots=slot_changes.undeclared(view),
         unguarded_slots=gaps.unguarded_names(view, allowed=False) or None,
         skipping_slots=gaps.unguarded_names(view, allowed=True) or None,
-        final_wal_end=gaps.final_wal_end(view),
+        final_wal_end=view.recall(gaps.Evidence).own_wal_end,
         wraparound=server.wraparound,
         probe=_probe_trouble(view),
         wal_end=awaited.reported_wal_end(view),

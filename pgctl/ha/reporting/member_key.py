@@ -246,6 +246,7 @@ def member(view: ReadView) -> Member:
         agent_has_no_session=is_up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready_names(view),
+        final_wal_end=gaps.wal_end_to_publish(view),
         drained=host.is_drained,
         hazard=view.hazard,
         backend_crashes=view.recall(BackendCrashes),

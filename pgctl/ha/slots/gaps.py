@@ -10,7 +10,8 @@ Each of these shows that the promoted server has *all WAL* of the last primary:
 
 * Its WAL ends with that primary's shutdown checkpoint, as in a switchover. The job that promotes it reads that.
 * It was that primary itself.
-* That primary has stopped, and its agent reports a WAL that ends no later.
+* That primary has stopped, and its agent reports a WAL that ends no later. If the report comes only after the promotion, a
+  permanent slot continues then (`lost_slots`).
 
 None of them counts if the DCS shows more WAL or a later timeline. The first is wrong if the primary has started again, and
 was lost before this standby or the DCS heard of that.
@@ -23,18 +24,21 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.remembered.vacancy import Vacancy
+from pgctl.ha.replication import divergence
 from pgctl.ha.slots import awaited_standbys, logical_slots, lost_slots, unknown_slots, wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.model.members.member import State, slot_name
 from pgctl.model.server.server_config import StreamsToStop, Subscriptions
-from pgctl.model.server.server_state import UNKNOWN_END, Phase, Slot, WalEnd
+from pgctl.model.server.server_state import Phase, Slot, WalEnd
 from pgctl.model.stored.cluster import Consumers
 from pgctl.model.wal.lsns import Lsn
 
 
-class ElectionEvidence(NamedTuple):
+class Evidence(NamedTuple):
     """Remembers what the election has shown. The promotion may come cycles later, when `/sync` is this member's own."""
 
+    own_wal_end: WalEnd | None = None
+    """This server has stopped as a primary, and its WAL ended here. Unlike the other fields, this outlasts an election."""
     former_wal_end: WalEnd | None = None
     """The last primary has stopped, and its WAL ends here."""
     has_acknowledged_commits: bool = False
@@ -43,10 +47,10 @@ class ElectionEvidence(NamedTuple):
     """The last primary was about to start again, so its shutdown checkpoint may not be its last record."""
 
 
-def observe(view: View) -> ElectionEvidence:
-    last = view.recall(ElectionEvidence)
+def observe(view: View) -> Evidence:
+    last = view.recall(Evidence)._replace(own_wal_end=_own_wal_end(view))
     if view.another_leads or view.server.phase is Phase.PRIMARY:
-        return ElectionEvidence()
+        return Evidence(last.own_wal_end)
     if not was_read(view) or view.leads:
         return last
     cluster = view.cluster
@@ -54,8 +58,7 @@ def observe(view: View) -> ElectionEvidence:
     # In quorum mode only the votes show that a listed standby has every commit, and an operator can overrule those.
     may_lack_votes = cluster.sync.quorum > 0 and cluster.failover_request is not None
     last_states = {member.state for member in vacancy.known_members if member.name == vacancy.former_leader}
-    return ElectionEvidence(
-        former_wal_end=last.former_wal_end,
+    return last._replace(
         has_acknowledged_commits=cluster.synchronous and cluster.sync.lists(view.me) and not may_lack_votes,
         was_restarting=bool(last_states & {State.RESTARTING, State.STARTING}),
     )
@@ -67,20 +70,23 @@ def with_answers(view: View) -> View:
     answer = next((peer for peer in view.peers or () if peer.name == name and peer.answered), None)
     if answer is None:
         return view
-    evidence = view.recall(ElectionEvidence)._replace(former_wal_end=answer.report.final_wal_end)
+    evidence = view.recall(Evidence)._replace(former_wal_end=answer.report.final_wal_end)
     return replace(view, memory=view.memory.put(evidence))
 
 
-def final_wal_end(view: View) -> WalEnd | None:
-    """Returns where the WAL ends, if this member was the last primary, had consumers, and its server no longer writes."""
+def _own_wal_end(view: View) -> WalEnd | None:
+    """Reads the end of a stopped primary's WAL before a rewind changes it, and forgets it if the server may write again."""
     server = view.server
-    last_read = view.last_read
-    if last_read is None or last_read.status.consumers.primary != view.me:
-        return None
-    if server.wal_end is not None:  # it is down, or has not replayed all its WAL
-        return server.wal_end if server.wal_end != UNKNOWN_END else None
-    has_replayed_all = server.phase is Phase.STANDBY and server.queried and (server.awaits_wal or server.receive_lsn)
-    return WalEnd(server.timeline, server.lsn) if has_replayed_all and server.timeline and server.lsn else None
+    if server.phase is Phase.DOWN and server.control and divergence.was_primary(server.control):
+        return server.wal_end if server.wal_end and server.wal_end.timeline == server.control.last_timeline else None
+    may_write = server.phase is not Phase.STANDBY and (view.leads or view.settings.pause or server.phase is Phase.PRIMARY)
+    return None if may_write else view.recall(Evidence).own_wal_end
+
+
+def wal_end_to_publish(view: ReadView) -> WalEnd | None:
+    """Returns the end of this former primary's WAL if a slot is lost, and a later timeline has made that end final."""
+    end = view.recall(Evidence).own_wal_end
+    return end if end and view.cluster.status.lost_slots and end.timeline < view.cluster.history.timeline else None
 
 
 def _last_primary(view: ReadView) -> str | None:
@@ -92,26 +98,26 @@ def _last_primary(view: ReadView) -> str | None:
 def for_status(view: ReadView) -> Consumers:
     """Returns what the next leader must know of this one's consumers. It is empty in a cluster without any."""
     server = view.server
+    stored = view.cluster.status.consumers
     if not server.queried:
-        return view.cluster.status.consumers
-    unknown = [
-        slot
-        for slot in server.slots
-        if unknown_slots.has_had_consumer(view, slot)
-        and slot.wal_status != "lost"
-        and not slot.name.startswith("pg_")  # PostgreSQL makes these again
-        and not wanted_slots.is_ignored(view, slot)
-    ]
-    has_streams = unknown or server.may_subscribe or any(slot.type == wanted_slots.LOGICAL for slot in server.slots)
+        return stored
+    # PostgreSQL makes its own slots again, and an invalidated one is named among the lost slots.
+    usable = (slot for slot in server.slots if slot.wal_status != "lost" and not slot.name.startswith("pg_"))
+    used = [slot for slot in usable if unknown_slots.has_had_consumer(view, slot)]
+    ignored = {name: member for name, member in stored.ignored.items() if name in lost_slots.names(view)}
+    ignored |= {slot.name: view.me for slot in used if slot.plugin and wanted_slots.is_ignored(view, slot)}
+    physical = tuple(slot.name for slot in used if not slot.plugin and not wanted_slots.is_ignored(view, slot))
+    has_streams = physical or ignored or server.may_subscribe or any(slot.plugin for slot in server.slots)
     if server.phase is not Phase.PRIMARY or not has_streams:
         return Consumers()
     return Consumers(
         primary=view.me,
         timeline=server.timeline or 0,
         awaited=awaited_standbys.for_status(view),
-        logical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.LOGICAL),
-        physical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.PHYSICAL),
+        logical=tuple(slot.name for slot in used if slot.plugin),
+        physical=physical,
         claimed=view.cluster.timeline_claim.timeline,
+        ignored=ignored,
     )
 
 
@@ -119,36 +125,46 @@ def streams_to_stop(view: ReadView, *, ends_with_shutdown: bool) -> StreamsToSto
     """Returns what the promotion of this standby must stop. `ends_with_shutdown` says how its WAL ends."""
     server = view.server
     has_all_wal = _has_all_wal(view, ends_with_shutdown=ends_with_shutdown)
-    existing = {slot.name: slot for slot in server.slots if not slot.temporary}
-
-    def may_have_gap(name: str) -> bool:
-        if not server.queried:  # a slot that turns out to be missing is found by `lost_slots`
-            return not has_all_wal
-        slot = existing.get(name)
-        return slot is None or logical_slots.leaves_gap(view, slot) or not (has_all_wal or _is_guarded(view, slot))
-
+    existing = {slot.name: slot for slot in server.slots if server.queried and not slot.temporary}
     allowed = view.settings.allow_gaps
-    slots = tuple(name for name in _logical_slots_of_cluster(view) if name not in allowed and may_have_gap(name))
+    strict = [name for name in _logical_slots_of_cluster(view) if name not in allowed]
+    stopped = tuple(name for name in strict if _may_have_gap(view, name, existing.get(name), has_all_wal=has_all_wal))
+    may_resume = wanted_slots.permanent_logical(view).keys() & existing.keys() if _is_on_last_timeline(view) else set()
+    saved = tuple(name for name in stopped if name in may_resume and not logical_slots.leaves_gap(view, existing[name]))
+    streams = StreamsToStop(stopped, saved=saved, timeline=server.timeline or 0)
     if has_all_wal or (server.queried and not server.may_subscribe):
-        return StreamsToStop(slots)
-    is_synchronous = view.recall(ElectionEvidence).has_acknowledged_commits and _is_on_last_timeline(view)
-    return StreamsToStop(slots, Subscriptions.ASYNCHRONOUS if is_synchronous else Subscriptions.ALL, spared=allowed)
+        return streams
+    is_synchronous = view.recall(Evidence).has_acknowledged_commits and _is_on_last_timeline(view)
+    return streams._replace(
+        subscriptions=Subscriptions.ASYNCHRONOUS if is_synchronous else Subscriptions.ALL, spared=allowed
+    )
+
+
+def _may_have_gap(view: ReadView, name: str, slot: Slot | None, *, has_all_wal: bool) -> bool:
+    if slot is None:  # if the server could not be asked, `lost_slots` finds later whether the slot is missing
+        return view.server.queried or not has_all_wal
+    # In these two cases the consumer has last used this very slot, and has got nothing from another server.
+    is_own_slot = has_all_wal and _last_primary(view) == view.me
+    is_left_here = name in lost_slots.names(view) and view.cluster.status.consumers.ignored.get(name) == view.me
+    if is_own_slot or is_left_here:
+        return False
+    return logical_slots.leaves_gap(view, slot) or not (has_all_wal or _is_guarded(view, slot))
 
 
 def _logical_slots_of_cluster(view: ReadView) -> list[str]:
-    """Returns the logical slots that a consumer may have used on the last primary, but for those in `ignore_slots`."""
+    """Returns the logical slots that a consumer may have used on the last primary."""
     status = view.cluster.status
-    existing = {slot.name: slot for slot in view.server.slots}
-    defined = wanted_slots.permanent_logical(view)
-    had_before = {*status.slots, *existing, *view.recall(lost_slots.KnownSlots).of_cluster}
-    synchronized = (name for name, slot in existing.items() if slot.synced)
-    names = {*(defined.keys() & had_before), *status.consumers.logical, *lost_slots.names(view), *synchronized}
-    return sorted(name for name in names if not (name in existing and wanted_slots.is_ignored(view, existing[name])))
+    slots = view.server.slots
+    had_before = {*status.slots, *(slot.name for slot in slots), *view.recall(lost_slots.KnownSlots).of_cluster}
+    permanent = wanted_slots.permanent_logical(view).keys() & had_before
+    return sorted(
+        {*permanent, *status.consumers.logical, *lost_slots.names(view), *(slot.name for slot in slots if slot.synced)}
+    )
 
 
 def _has_all_wal(view: ReadView, *, ends_with_shutdown: bool) -> bool:
     server = view.server
-    evidence = view.recall(ElectionEvidence)
+    evidence = view.recall(Evidence)
     end = max(server.lsn or Lsn(0), server.wal_end.lsn if server.wal_end else Lsn(0))
     # A published position may lie inside a record that was never completed, and that no consumer has got.
     if not _is_on_last_timeline(view) or view.cluster.status.optime > max(end, server.next_record_end or 0):

@@ -5,8 +5,18 @@ consumer continue there without an error. So the agent creates a slot only if th
 dropped it on the primary. The leader names the lost ones in `/status`, so that they stay lost under the next leader.
 
 Many consumers create their slot if it is missing. So a *placeholder* takes the name of a lost slot on the primary: a
-physical slot that retains no WAL. The loss ends when an operator drops it. That also holds for an unknown slot that has had
-a consumer. A slot that `allow_gaps` names gets no placeholder, and is created again if it is permanent.
+physical slot that retains no WAL. The loss ends when an operator drops it. That holds for every logical slot that has had a
+consumer. A slot that `allow_gaps` names gets no placeholder, and is created again if it is permanent.
+
+A promotion that cannot rule out a gap first *saves* a copy of a permanent slot. The slot continues from that copy if
+`allow_gaps` names it later, or if the former primary publishes that its WAL has ended exactly at the fork.
+
+Proof. A consumer gets only WAL that the primary has flushed, so it has nothing beyond the fork, and the placeholder has
+refused it since. The copy begins no later than the consumer, and retains all WAL from there. The premise is that the former
+primary's disk has kept what was flushed. An older snapshot of that disk ends before the fork, unless the server was idle.
+
+It would not suffice that the former primary has no commit beyond the fork. A consumer also confirms the positions of other
+records, and would skip the new primary's commits up to there.
 
 A standby cluster keeps no logical slots, so it has lost those that it had as a primary cluster. In a pair it has lost the
 others too, because a consumer may have used the partner's slot of that name.
@@ -15,9 +25,10 @@ others too, because a consumer may have used the partner's slot of that name.
 from typing import NamedTuple
 
 from pgctl.ha.remembered import emptied_dcs
-from pgctl.ha.slots import wanted_slots
+from pgctl.ha.slots import unknown_slots, wanted_slots
 from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.server import saved_slots
 from pgctl.model.server.server_state import Phase, Slot
 
 
@@ -31,7 +42,7 @@ class KnownSlots(NamedTuple):
     timeline: int | None = None
     """The timeline of this primary. On another one it has been restored from a backup, which has no slots."""
     unknown: frozenset[str] = frozenset()
-    """The logical slots that no setting names, and that this primary has lost."""
+    """The logical slots that `slots` does not name, and that this primary has lost."""
     is_restored: bool = False
     """This agent has made the cluster from a backup, and has not read its settings yet."""
 
@@ -70,7 +81,7 @@ def _lost_unknown_slots(view: ReadView, previous: KnownSlots, of_this_primary: f
     server = view.server
     status = view.cluster.status
     if server.phase is not Phase.PRIMARY or not server.queried:
-        return previous.unknown
+        return frozenset() if view.another_leads else previous.unknown
     placeholders = {slot.name for slot in server.slots if _retains_no_wal(slot)}
     of_earlier_primary = set(status.consumers.logical) if status.consumers.timeline != server.timeline else set()
     missing = (of_earlier_primary | previous.unknown) - of_this_primary
@@ -111,14 +122,26 @@ def names(view: ReadView) -> tuple[str, ...]:
     # A slot that this primary has had, and has no more, was dropped on purpose.
     missing = known.of_cluster - known.of_this_primary - {slot.name for slot in server.slots}
     placeholders = {slot.name for slot in server.slots if _retains_no_wal(slot)}
-    invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"} & defined.keys()
     lost = ((missing | placeholders) & defined.keys()) | known.unknown
-    return tuple(sorted(invalidated.union(name for name in lost if is_strict(view, name))))
+    unusable = (slot for slot in server.slots if slot.wal_status == "lost" and slot.plugin)
+    invalidated = (slot.name for slot in unusable if slot.name in defined or unknown_slots.has_had_consumer(view, slot))
+    return tuple(sorted({*lost.difference(view.settings.allow_gaps), *invalidated, *resumable(view)}))
 
 
-def is_strict(view: View, name: str) -> bool:
-    """Returns whether the consumer of this slot must get an error instead of a gap."""
-    return name not in view.settings.allow_gaps
+def saved_copies(view: ReadView) -> dict[str, str]:
+    """Returns the name of the saved copy for each permanent slot that has one here, and has not been created again."""
+    logical = {slot.name for slot in view.server.slots if slot.plugin and slot.wal_status != "lost"}
+    return {} if view.another_leads else saved_slots.find(wanted_slots.permanent_logical(view).keys() - logical, logical)
+
+
+def resumable(view: ReadView) -> dict[str, str]:
+    """Returns those of `saved_copies` from which the slot may continue now."""
+    ends = [member.final_wal_end for member in view.cluster.members if member.final_wal_end]
+    return {
+        name: copy
+        for name, copy in saved_copies(view).items()
+        if name in view.settings.allow_gaps or any(copy == saved_slots.name(name, *end) for end in ends)
+    }
 
 
 def is_placeholder(view: ReadView, slot: Slot) -> bool:
@@ -138,19 +161,18 @@ def problems(view: View) -> tuple[str, ...]:
     """Returns a problem for each lost slot. Only the leader reports them."""
     if view.server.phase is not Phase.PRIMARY or view.server.problem or not was_read(view) or not view.leads:
         return ()
-    invalidated = {slot.name for slot in view.server.slots if slot.wal_status == "lost"}
-    return tuple(_describe_invalidated(name) if name in invalidated else _describe_missing(name) for name in names(view))
+    return tuple(_describe(view, name) for name in names(view))
 
 
-def _describe_invalidated(name: str) -> str:
-    return (
-        f"logical slot {name} is invalidated, and its consumer has missed changes; run "
-        f"SELECT pg_drop_replication_slot('{name}') in its database, then resynchronize the consumer with the new slot"
-    )
-
-
-def _describe_missing(name: str) -> str:
-    return (
-        f"logical slot {name} is lost, as its consumer could not continue here without a gap; run "
-        f"SELECT pg_drop_replication_slot('{name}') to drop its placeholder, then resynchronize the consumer with a new slot"
-    )
+def _describe(view: ReadView, name: str) -> str:
+    drop = f"run SELECT pg_drop_replication_slot('{name}')"
+    if any(slot.name == name and slot.wal_status == "lost" for slot in view.server.slots):
+        return (
+            f"logical slot {name} is invalidated, and its consumer has missed changes; {drop} in its database, then "
+            "resynchronize the consumer with the new slot"
+        )
+    remedy = f"{drop} to drop its placeholder, then resynchronize the consumer with a new slot"
+    if name in saved_copies(view):
+        ways_back = "the former primary returns with no more WAL than this one got, or allow_gaps names the slot"
+        return f"logical slot {name} is lost, unless {ways_back}; otherwise {remedy}"
+    return f"logical slot {name} is lost, as its consumer could not continue here without a gap; {remedy}"

@@ -78,9 +78,12 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     abandoned = (name for name in drop if existing[name].plugin and unknown_slots.has_had_consumer(view, existing[name]))
     placeholders = (
         *lost_slots.missing_placeholders(view),
-        *(name for name in abandoned if lost_slots.is_strict(view, name)),
+        *(name for name in abandoned if name not in view.settings.allow_gaps),
     )
-    return SlotPlan(drop, create, advance, notes, clear_xmin, give_up, placeholders)
+    may_resume = may_drop and view.server.phase is Phase.PRIMARY and not view.settings.pause
+    saved = lost_slots.resumable(view) if may_resume else {}
+    resume = tuple((wanted[name], copy) for name, copy in saved.items() if copy not in drop)
+    return SlotPlan(drop, create, advance, notes, clear_xmin, give_up, placeholders, resume)
 
 
 def plan_without_reading(view: View, positions: Mapping[str, int]) -> SlotPlan:
@@ -112,8 +115,8 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
 
 
 def _may_have_consumer(view: ReadView, slot: Slot) -> bool:
-    """Returns whether to keep an unknown slot that is not in use for its consumer, which the server can still afford."""
-    if not unknown_slots.has_had_consumer(view, slot):
+    """Returns whether a consumer may need this inactive unknown or saved slot, and the server can still afford it."""
+    if not (unknown_slots.has_had_consumer(view, slot) or slot.name in lost_slots.saved_copies(view).values()):
         return unknown_slots.awaits_first_use(view, slot)
     ids = view.server.wraparound
     uses_up_ids = ids is not None and ids.age >= CRITICAL_AGE and (ids.holder, ids.holder_name) == (Holder.SLOT, slot.name)
@@ -122,7 +125,7 @@ def _may_have_consumer(view: ReadView, slot: Slot) -> bool:
 
 def _may_be_meant_to_stay(view: ReadView, slot: Slot) -> bool:
     """Returns whether a setting that cannot be understood may be meant to keep this slot."""
-    return wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
+    return wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view.settings)
 
 
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
@@ -201,8 +204,8 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
         return None
     if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
-    if leading and _is_owner_absent(view, slot.name):
-        # The owner may be the former leader. Its rewind would need WAL from before its position in `/status`,
+    if leading and slot.name not in wanted_slots.owners(view) and slot.name in wanted_slots.member_slot_names(view):
+        # The absent owner may be the former leader. Its rewind would need WAL from before its position in `/status`,
         # so the slot must stay where it is.
         return None
     target = min(owner_position(view, slot.name), local_position(view))
@@ -210,11 +213,6 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     if is_for_rewind and view.server.redo_lsn and not _exceeds_free_space(view, slot.restart_lsn):
         target = min(target, view.server.redo_lsn)
     return target if target > slot.restart_lsn else None
-
-
-def _is_owner_absent(view: ReadView, name: str) -> bool:
-    """Returns whether the slot is kept for a member, or a partner cluster, that is not among the present owners."""
-    return name in wanted_slots.member_slot_names(view) and name not in wanted_slots.owners(view)
 
 
 def owner_position(view: ReadView, name: str) -> Lsn:
@@ -252,15 +250,15 @@ def _describe_fate(view: ReadView, slot: Slot) -> str:
 def _configuration_notes(view: ReadView) -> Iterator[str]:
     """Returns a sentence for each clash of slot names, and for each invalid definition of a permanent slot."""
     members_by_slot: dict[str, list[str]] = {}
-    for member in wanted_slots.members_without_nostream(view):
-        members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
+    for name in sorted(member.name for member in view.cluster.members if not member.tags.nostream):
+        members_by_slot.setdefault(slot_name(name), []).append(name)
     for name, members in members_by_slot.items():
         if len(members) > 1:
             yield f"members {' and '.join(members)} have one slot name, {name}: rename all but one of them"
     for name, permanent in wanted_slots.permanent(view).items():
         if name in members_by_slot and permanent.type == wanted_slots.LOGICAL:
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
-    for name in wanted_slots.invalid_definitions(view):
+    for name in wanted_slots.invalid_definitions(view.settings):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
 
 

@@ -15,6 +15,7 @@ from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.overview import strays
+from pgctl.model.server import saved_slots
 from pgctl.model.server.server_config import standby_can_decode
 from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.wal.lsns import Lsn
@@ -91,8 +92,8 @@ def has_had_consumer(view: ReadView, slot: Slot) -> bool:
 
 
 def is_made_by_agent(view: ReadView, slot: Slot) -> bool:
-    """Returns whether the agents have made the slot for a present or former member, a partner or an upgrade."""
-    return slot.name in strays.own_slot_names(view.cluster) or slot.name.startswith(SLOT_PREFIX)
+    """Returns whether the agents have made the slot for a present or former member, a partner, an upgrade or a lost slot."""
+    return slot.name in strays.own_slot_names(view.cluster) or slot.name.startswith((SLOT_PREFIX, saved_slots.PREFIX))
 
 
 def awaits_first_use(view: View, slot: Slot) -> bool:

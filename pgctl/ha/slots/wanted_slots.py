@@ -17,6 +17,7 @@ from typing import NamedTuple
 from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.members.member import Member, slot_name
+from pgctl.model.server import saved_slots
 from pgctl.model.server.server_config import WantedSlot
 from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.settings import pair_setting
@@ -53,7 +54,7 @@ def retained(view: ReadView) -> Retained:
     are kept anyway. A drained member counts as present until the announced end of its drain.
     """
     # Each of these four maps a slot's name to when its member was last seen. In `last_seen` the later ones take precedence.
-    present = {slot_name(member.name): view.now for member in members_without_nostream(view)}
+    present = dict.fromkeys(owners(view), view.now)
     remembered = dict(view.recall(Retained).seen)
     # `/status` has no times, so the ttl of a former leader's retained slots begins again.
     inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in remembered}
@@ -79,16 +80,6 @@ def _other_members(view: ReadView, member_slots: Container[str]) -> tuple[tuple[
     return tuple(sorted((name, at) for name, at in members.items() if slot_name(name) not in member_slots))
 
 
-def members_without_nostream(view: ReadView) -> tuple[Member, ...]:
-    """Returns the members that lack the tag `nostream`, sorted by name. They need not be streaming now."""
-    return _members_without_nostream(view.cluster)
-
-
-@derived
-def _members_without_nostream(cluster: Cluster) -> tuple[Member, ...]:
-    return tuple(sorted((member for member in cluster.members if not member.tags.nostream), key=lambda member: member.name))
-
-
 def owners(view: ReadView) -> Mapping[str, Member]:
     """Returns the member that each member slot is for, by slot name. If two names collide, the first member has the slot."""
     return _owners(view.cluster)
@@ -96,8 +87,8 @@ def owners(view: ReadView) -> Mapping[str, Member]:
 
 @derived
 def _owners(cluster: Cluster) -> Mapping[str, Member]:
-    # The order is reversed because the last of two equal keys wins.
-    return {slot_name(member.name): member for member in reversed(_members_without_nostream(cluster))}
+    members = sorted(cluster.members, key=lambda member: member.name, reverse=True)  # the last of two equal keys wins
+    return {slot_name(member.name): member for member in members if not member.tags.nostream}
 
 
 def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) -> bool:
@@ -231,13 +222,9 @@ def parse_permanent_slot(name: str, definition: object, cluster_type: str) -> Wa
     return WantedSlot(name) if kind == PHYSICAL else None
 
 
-def invalid_definitions(view: View) -> tuple[str, ...]:
-    """Returns the names in `slots` whose definition is invalid. Such slots are neither created nor dropped."""
-    return _invalid_definitions(view.settings)
-
-
 @derived
-def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
+def invalid_definitions(settings: Settings) -> tuple[str, ...]:
+    """Returns the names in `slots` whose definition is invalid. Such slots are neither created nor dropped."""
     valid_for_primary = _slots_of_primary_cluster(settings)
     return tuple(
         name
@@ -284,8 +271,9 @@ def unmanaged_names(view: View) -> tuple[str, ...] | None:
         if slot.temporary or slot.wal_status == "lost" or last_read_view.cluster.upgrade.keeps_slot(slot.name):
             return False
         if slot.type == LOGICAL:
-            return view.server.phase is Phase.PRIMARY or slot.synced
-        return is_ignored(last_read_view, slot)  # the standbys report any other physical slot as not ready
+            return slot.synced or (view.server.phase is Phase.PRIMARY and not slot.name.startswith(saved_slots.PREFIX))
+        # The standbys report an unknown physical slot as not ready. One without WAL may be a placeholder.
+        return is_ignored(last_read_view, slot) and (slot.active or slot.restart_lsn is not None)
 
     return tuple(slot.name for slot in view.server.slots if slot.name not in managed and is_for_client(slot))
 

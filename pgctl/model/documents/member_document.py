@@ -65,6 +65,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered")),
         warnings=json_values.texts(pgctl_fields.get("warnings")),
         unready_slots=json_values.texts(pgctl_fields.get("unready_slots")),
+        final_wal_end=_read_wal_end(json_values.fields(pgctl_fields.get("final_wal_end"))),
         drained=json_values.flag(pgctl_fields.get("drained")),
         hazard=json_values.text(pgctl_fields.get("hazard")) or "",
         backend_crashes=json_codec.read_stored(BackendCrashes, json_values.fields(pgctl_fields.get("crashes"))),
@@ -124,6 +125,7 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
         "unanswered": member.agent_has_no_session,
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
+        "final_wal_end": dict(zip(("timeline", "lsn"), member.final_wal_end or (), strict=False)),
         "drained": member.drained,
         "hazard": member.hazard,
         "crashes": member.backend_crashes._asdict() if member.backend_crashes.times else None,
@@ -137,6 +139,12 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
         "leader_record": member.keeps_leader_record,
     }
     return {key: value for key, value in document.items() if value}
+
+
+def _read_wal_end(fields: Mapping[str, object]) -> tuple[int, int] | None:
+    timeline = json_values.timeline(fields.get("timeline"))
+    lsn = json_values.position(fields.get("lsn"))
+    return (timeline, lsn) if timeline and lsn else None
 
 
 def _read_failed_start(value: object) -> FailedStart | None:

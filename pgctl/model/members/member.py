@@ -317,6 +317,8 @@ class Member(NamedTuple):
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
     unready_slots: tuple[str, ...] = ()
     """The slots whose consumers could not continue if this standby were promoted now."""
+    final_wal_end: tuple[int, int] | None = None
+    """The timeline and LSN at which its WAL ended as a primary. It is published while a logical slot is lost."""
     hazard: str = ""
     """The `hazards.Hazard` that says why this standby would be a bad primary even with all WAL."""
     backend_crashes: BackendCrashes = BackendCrashes()

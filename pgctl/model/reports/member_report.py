@@ -128,7 +128,7 @@ class MemberReport(NamedTuple):
     skipping_slots: tuple[str, ...] | None = None
     """Such slots that continue all the same, because `allow_gaps` names them."""
     final_wal_end: WalEnd | None = None
-    """The end of its WAL, if it was the last primary and had logical slots or subscriptions. No consumer has got more."""
+    """Where its WAL ended when it stopped being the primary. No consumer has got more from it."""
     wraparound: Wraparound | None = None
     """The ages of the oldest transaction ID and multixact ID. From 1 billion on, also what holds back VACUUM."""
     probe: ProbeTrouble | None = None

@@ -182,6 +182,8 @@ class SlotPlan:
     """Those slots in `advance` whose members still need the WAL that is released."""
     placeholders: tuple[str, ...] = ()
     """Physical slots without WAL are created under the names of these lost logical slots."""
+    resume: tuple[tuple[WantedSlot, str], ...] = ()
+    """Each of these lost logical slots replaces its placeholder again, from the saved copy with this name."""
 
 
 class Subscriptions(StrEnum):
@@ -199,6 +201,10 @@ class StreamsToStop(NamedTuple):
     subscriptions: Subscriptions = Subscriptions.NONE
     spared: tuple[str, ...] = ()
     """The subscriptions with these names continue all the same."""
+    saved: tuple[str, ...] = ()
+    """Those of `slots` of which a copy is saved first, because evidence may yet show that they can continue."""
+    timeline: int = 0
+    """The timeline that the promotion ends."""
 
 
 @dataclass(frozen=True, slots=True)

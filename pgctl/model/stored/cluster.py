@@ -28,10 +28,12 @@ class Consumers(NamedTuple):
     awaited: tuple[str, ...] = ()
     """The slots of the standbys that have every change that a consumer has got through a failover slot."""
     logical: tuple[str, ...] = ()
-    """The logical slots that have had a consumer, and that no setting names. `physical` has the other such slots."""
+    """The logical slots that have had a consumer, and that `slots` does not name. `physical` has the unknown other ones."""
     physical: tuple[str, ...] = ()
     claimed: int = 0
     """The highest timeline that was claimed while that primary ran. No server has become a primary on it."""
+    ignored: Mapping[str, str] = MappingProxyType({})
+    """For each such logical slot that `ignore_slots` matches, even a lost one, the member on which it was last used."""
 
 
 class Status(NamedTuple):

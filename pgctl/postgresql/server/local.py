@@ -136,6 +136,7 @@ class Server:
         self._state_reader = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)
         self._pooler_consoles = poolers.Consoles()
+        self._stream_stopper = gaps.StreamStopper()
         self._retries_failed_change = False
         """Whether a start tries parameters that an earlier start has failed with. `insist` sets it for one job."""
 
@@ -150,7 +151,10 @@ class Server:
     def probe(self, budget: Seconds) -> ServerState:
         """Returns the state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
         self._callbacks.reap(self._configuration.options())
-        return self._state_reader.read(self.configured(), budget)
+        instance = self.configured()
+        state = self._state_reader.read(instance, budget)
+        self._stream_stopper.catch_up(instance, state)
+        return state
 
     def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
         """Returns the state as `probe` does. For an otherwise unchanged primary, it reads only positions and walsenders.
@@ -663,7 +667,7 @@ class Server:
             return True
 
         log_in_to_poolers = partial(self._pooler_consoles.log_in, self._instance, self.poolers)
-        with gaps.stopping_at_promotion(self.configured(), stop_streams):
+        with self._stream_stopper.at_promotion(self.configured(), stop_streams):
             return promotion.promote(
                 self.configured(),
                 timeline,

@@ -7,12 +7,12 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from pgctl.model.server.server_config import SlotPlan, Upstream
+from pgctl.model.server.server_config import SlotPlan, Upstream, WantedSlot
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.model.wal import lsns
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.slots import full_disk
+from pgctl.postgresql.slots import full_disk, gaps
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
 from pgctl.primitives.errors import ServerError
@@ -41,7 +41,7 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
 
     Raises ServerError, which names the steps that have failed.
     """
-    if not (plan.drop or plan.create or plan.advance or plan.clear_xmin or plan.placeholders):
+    if not (plan.drop or plan.create or plan.advance or plan.clear_xmin or plan.placeholders or plan.resume):
         return
     # If the disk is full, this removes the WAL that is retained by the slots to drop, and by those whose WAL the plan gives
     # up. That must happen before the drop, because a dropped slot no longer shows which WAL it has retained.
@@ -51,6 +51,7 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
         *((f"drop {name}", partial(conn.rows, _DROP, [name], deadline)) for name in plan.drop),
         *((f"create {slot.name}", partial(_create, conn, slot.name, deadline)) for slot in plan.create),
         *((f"reserve {name}", partial(_create, conn, name, deadline, reserve_wal=False)) for name in plan.placeholders),
+        *((f"resume {slot.name}", partial(_resume, instance, conn, slot, copy, deadline)) for slot, copy in plan.resume),
         *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
     advances: list[Step] = [
@@ -110,6 +111,14 @@ def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> Non
 def _create(conn: Connection, name: str, deadline: Instant, *, reserve_wal: bool = True) -> None:
     with connection.ignoring_sqlstates(DUPLICATE):  # the standby created it first, see `create_on_upstream`
         conn.rows(_CREATE, [name, reserve_wal, name], deadline)
+
+
+def _resume(instance: Instance, conn: Connection, slot: WantedSlot, copy: str, deadline: Instant) -> None:
+    try:
+        gaps.resume(instance, slot, copy, deadline)
+    except QueryFailed:
+        _create(conn, slot.name, deadline, reserve_wal=False)  # or else a consumer could create the slot again
+        raise
 
 
 def _clear_xmin(instance: Instance, name: str, deadline: Instant) -> None:

@@ -15,14 +15,15 @@ from pgctl.model.failover.promotion_losses import Wal
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server import saved_slots
 from pgctl.model.server.server_config import ServerConfig, Subscriptions
-from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server.server_state import ControlData, DiskSpace, Phase, ServerState, Slot, WalEnd, WalSender
 from pgctl.model.server.serving import CRITICAL_AGE, Wraparound
 from pgctl.model.settings.setting_types import StandbyCluster
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Cluster, Consumers, Leader, Status
 from pgctl.model.stored.sync import SyncState
-from pgctl.model.wal.history import TimelineClaim
+from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
 from tests.unit.agent import snapshots
 
 END = 0x9000000
@@ -106,6 +107,33 @@ def test_the_leaders_unknown_slots_are_not_ready_on_a_standby():
     assert gaps.streams_to_stop(standby, ends_with_shutdown=True).slots == ("feed",)
 
 
+def test_an_ignored_slot_blocks_no_switchover_and_continues_only_where_it_was_last_used():
+    settings = {"ignore_slots": ({"plugin": "pgoutput"},)}
+    status = member_key.status(cycle(member_a(Phase.PRIMARY, "a", **settings), FEED))
+    of_b = status._replace(consumers=status.consumers._replace(primary="b", ignored={"feed": "b"}))
+    standby = cycle(member_a(Phase.STANDBY, "b", of_b, **settings))
+    assert logical_slots.unready_names(standby) == () and stopped(standby, ends_with_shutdown=True)[0] == ("feed",)
+    promoted = cycle(cycle(member_a(Phase.PRIMARY, "a", of_b, **settings), PLACEHOLDER, timeline=2), PLACEHOLDER)
+    status = member_key.status(promoted)
+    assert (plan(promoted).drop, status.lost_slots, status.consumers.ignored) == ((), ("feed",), {"feed": "b"})
+    for last_used_on, expected in ("a", ()), ("c", ("feed",)):
+        lost = Status(END, lost_slots=("feed",), consumers=Consumers("b", 1, ignored={"feed": last_used_on}))
+        with_old_slot = cycle(member_a(Phase.STANDBY, None, lost, **settings), FEED)
+        assert stopped(with_old_slot, ends_with_shutdown=True)[0] == expected
+
+
+def test_an_invalidated_unknown_slot_is_lost_under_the_next_leader_too():
+    status = member_key.status(cycle(member_a(Phase.PRIMARY, "a"), replace(FEED, wal_status="lost")))
+    assert stopped(cycle(member_a(Phase.STANDBY, "b", status)), ends_with_shutdown=True)[0] == ("feed",)
+
+
+def test_a_former_primary_forgets_the_unknown_slots_that_it_had_lost():
+    lost = cycle(member_a(Phase.PRIMARY, "a", Status(END, lost_slots=("feed",))), PLACEHOLDER)
+    follows = cycle(in_cluster(lost, leader=Leader("b", 2), status=Status(END)), phase=Phase.STANDBY)
+    promoted = replace(follows, cluster=follows.cluster._replace(leader=Leader("a", 3)))
+    assert lost_slots.names(cycle(promoted, phase=Phase.PRIMARY, timeline=3)) == ()
+
+
 # --- promotions -------------------------------------------------------------------------------------------------------
 
 
@@ -129,6 +157,10 @@ def test_streams_continue_only_on_a_server_that_has_all_wal():
         answer = PeerStatus("b", False, report=MemberReport(final_wal_end=WalEnd(1, end)))
         elected = gaps.with_answers(replace(candidate(), peers=(answer,)))
         assert stopped(cycle(replace(elected, peers=None), FEED)) == expected
+
+
+def test_a_primary_keeps_its_own_slot_although_the_published_position_is_older():
+    assert stopped(candidate(replace(FEED, confirmed_flush_lsn=END), primary="a")) == NOTHING
 
 
 def test_a_shutdown_checkpoint_proves_nothing_if_a_primary_may_have_run_since():
@@ -210,6 +242,54 @@ def test_a_placeholder_stays_until_an_operator_drops_it_or_allows_the_gap():
     assert plan(allowed).drop == ("feed",) and created(cycle(allowed)) == created(cycle(lost)) == ["feed"]
     removed = cycle(in_cluster(cycle(lost, PLACEHOLDER), settings=Settings()), PLACEHOLDER)
     assert (plan(removed).drop, lost_slots.names(removed)) == (("feed",), ())
+
+
+SAVED = replace(FEED, name=saved_slots.name("feed", 1, END))
+
+
+def test_only_a_slot_that_may_yet_continue_is_saved():
+    def saved(view):
+        return gaps.streams_to_stop(view, ends_with_shutdown=False).saved
+
+    begins_too_late = candidate(replace(FEED, confirmed_flush_lsn=END))
+    after_another_primary = in_cluster(candidate(), timeline_claim=TimelineClaim(2, "c"))
+    assert (saved(candidate()), saved(begins_too_late), saved(after_another_primary)) == (("feed",), (), ())
+
+
+@pytest.mark.parametrize(
+    ("end", "allowed", "resumes"),
+    [
+        ((1, END), (), True),
+        (None, ("feed",), True),
+        (None, (), False),
+        ((1, END + 8), (), False),
+        ((1, END - 8), (), False),  # the former primary's disk has gone back in time
+        ((2, END), (), False),
+    ],
+)
+def test_a_saved_slot_continues_if_the_former_primary_ended_at_the_fork_or_gaps_are_allowed(end, allowed, resumes):
+    view = member_a(Phase.PRIMARY, "a", slots=SLOTS, allow_gaps=allowed)
+    view = cycle(in_cluster(view, members=(Member("a"), Member("b", final_wal_end=end))), PLACEHOLDER, SAVED)
+    assert [(slot.name, copy) for slot, copy in plan(view).resume] == [("feed", SAVED.name)] * resumes
+    assert (plan(view).drop, created(view), slot_changes.undeclared(view)) == ((), [], ())
+    assert member_key.status(view).consumers.logical == ()
+
+
+def test_a_saved_slot_goes_with_the_loss_or_before_the_disk_fills():
+    lost = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), PLACEHOLDER, SAVED)
+    assert created(cycle(lost, SAVED)) == ["feed"]
+    for view in cycle(lost, FEED, SAVED), cycle(lost, PLACEHOLDER, SAVED, disk=DiskSpace(1, 9, 1, 9)):
+        assert plan(view).drop == (SAVED.name,)
+
+
+@pytest.mark.parametrize(("state", "published"), [("in production", (1, END)), ("in archive recovery", None)])
+def test_a_former_primary_publishes_where_its_wal_ended_once_that_is_final(state, published):
+    view = member_a(Phase.DOWN, "b", Status(END, lost_slots=("feed",)))
+    down = cycle(view, control=ControlData(state, "1", END - 200, 1), wal_end=WalEnd(1, END))
+    assert gaps.wal_end_to_publish(down) is None
+    follows = in_cluster(down, history=History((HistoryLine(1, END, ""),), known=True))
+    assert gaps.wal_end_to_publish(cycle(follows, phase=Phase.STANDBY, timeline=2, wal_end=None)) == published
+    assert gaps.wal_end_to_publish(cycle(in_cluster(follows, leader=Leader("a", 2)), phase=Phase.STARTING)) is None
 
 
 @pytest.mark.parametrize("slots", [SLOTS, {}])
