@@ -250,8 +250,8 @@ def _describe_fate(view: ReadView, slot: Slot) -> str:
 def _configuration_notes(view: ReadView) -> Iterator[str]:
     """Returns a sentence for each clash of slot names, and for each invalid definition of a permanent slot."""
     members_by_slot: dict[str, list[str]] = {}
-    for name in sorted(member.name for member in view.cluster.members if not member.tags.nostream):
-        members_by_slot.setdefault(slot_name(name), []).append(name)
+    for member in sorted(member.name for member in view.cluster.members if not member.tags.nostream):
+        members_by_slot.setdefault(slot_name(member), []).append(member)
     for name, members in members_by_slot.items():
         if len(members) > 1:
             yield f"members {' and '.join(members)} have one slot name, {name}: rename all but one of them"

@@ -6,7 +6,7 @@
   all present members, in `/status`. That list also shows that a member is missing, so one without such a slot is listed
   by its name.
 - The leader and the members that may be promoted keep the permanent slots, which the operator defines in `slots`.
-- A slot that `ignore_slots` matches is never touched.
+- A slot that `ignore_slots` matches is left alone, unless a promotion must stop it (`gaps`).
 
 `slot_changes` plans the steps that lead to these slots. The argument `leading` says that this member acts as the leader.
 """
