@@ -12,11 +12,13 @@ may renumber the steps, so the kind of a step's request counts as a part too, as
 
 import argparse
 import multiprocessing
+import os
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from pgctl.agent import lanes
@@ -258,14 +260,20 @@ def surprises(history: History, violations: Sequence[Finding]) -> list[str]:
     return [f"{where}: {violation}" for violation in violations]
 
 
-def _sweep(chosen: Sequence[History], jobs: int) -> int:
-    counts = Counter[str]()
-    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=5) as pool:
-        for history, violations in zip(chosen, pool.imap(_judge, chosen, chunksize=20), strict=True):
+def _sweep(chosen: Sequence[History], jobs: int, results_file: Path) -> int:
+    """Plays the histories that the file has no line for, and adds theirs. A history that was wrong is played again."""
+    recorded = dict(line.split(" ", 1) for line in results_file.read_text().splitlines()) if results_file.exists() else {}
+    results = {history: recorded.get(str(history), "wrong") for history in chosen}
+    left = [history for history in chosen if results[history] == "wrong"]
+    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=5) as pool, results_file.open("a") as file:
+        for history, violations in zip(left, pool.imap(_judge, left, chunksize=20), strict=True):
             lines = surprises(history, violations or ())
-            counts["wrong" if lines else "without effect" if violations is None else "known" if violations else "right"] += 1
+            result = "wrong" if lines else "without effect" if violations is None else "known" if violations else "right"
+            results[history] = result
+            print(history, result, file=file, flush=True)
             sys.stdout.writelines(f"{line}\n" for line in lines)
             sys.stdout.flush()
+    counts = Counter(results.values())
     sys.stdout.write(f"{len(chosen)} histories: {', '.join(f'{count} {result}' for result, count in counts.items())}\n")
     return 1 if counts["wrong"] else 0
 
@@ -277,6 +285,9 @@ def main() -> int:
     parser.add_argument("--every", type=int, default=1, metavar="N", help="play only every Nth history")
     parser.add_argument("--steps", action="store_true", help="list the steps, and play nothing")
     parser.add_argument("--jobs", type=int, default=1)
+    parser.add_argument(
+        "--results", type=Path, default=os.devnull, metavar="FILE", help="keep them here, and go on from here"
+    )
     options = parser.parse_args()
     chosen = histories(options.names)[:: options.every]
     if not chosen:
@@ -285,7 +296,7 @@ def main() -> int:
         for name, step in {f"{each.protocol}/{each.shape}/{each.step}": step_of(each) for each in chosen}.items():
             sys.stdout.write(f"{name:36} {step.at:7.3f}  {step.member}: {step.what}\n")
         return 0
-    return _tell(chosen[0]) if len(chosen) == 1 else _sweep(chosen, options.jobs)
+    return _tell(chosen[0]) if len(chosen) == 1 else _sweep(chosen, options.jobs, options.results)
 
 
 if __name__ == "__main__":
