@@ -70,6 +70,8 @@ def observe(view: View) -> Vacancy:
         return vacancy
     if cluster.leader is not None:
         vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members)
+    elif last_cluster is not None and cluster.timeline_claim.timeline > last_cluster.timeline_claim.timeline:
+        vacancy = _after_promotion_of(cluster.timeline_claim.member, vacancy)
     if (key := cluster.member(vacancy.former_leader or "")) is not None:
         may_run = key.state not in (State.STOPPING, *DOWN_STATES)
         vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and may_run)
@@ -85,6 +87,13 @@ def observe(view: View) -> Vacancy:
     elif view.server.phase is Phase.STANDBY or view.server.to_recover:
         vacancy = vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since))
     return vacancy._replace(since=view.began(vacancy.since))
+
+
+def _after_promotion_of(member: str, vacancy: Vacancy) -> Vacancy:
+    """Returns the memory if that member has had the lock since the last reading, perhaps without being seen with it."""
+    if member == vacancy.former_leader:
+        return vacancy
+    return vacancy._replace(former_leader=member, was_paused_primary=False, seen_running_at=None, has_acquired=False)
 
 
 def duration(view: View) -> float:

@@ -13,6 +13,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.history import TimelineClaim
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from tests.unit.ha.journals import view
@@ -68,3 +69,10 @@ def test_the_answer_of_a_leader_that_was_lost_in_a_pause_is_waited_for(is_paused
     seen = after(LED._replace(members=(key,)))
     seen = replace(seen, now=Instant(1000), cluster=LED._replace(leader=None, members=()))
     assert readings.peers(replace(seen, memory=update(seen))).optional == optional
+
+
+def test_a_member_that_has_led_between_two_readings_is_the_predecessor():
+    b = Member(MemberName("b"), role=Role.PRIMARY, state=State.RUNNING, pause=True)
+    unseen = after(LED._replace(leader=None, members=(*LED.members, b), timeline_claim=TimelineClaim(2, b.name)))
+    unseen = replace(unseen, host=replace(unseen.host, name=MemberName("c")))
+    assert succession.objection(unseen).text == "the primary of b may still run without a fence"
