@@ -14,15 +14,13 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgctl import __version__
-from pgctl.agent import refusal, start_trial
-from pgctl.agent.rulebook import RULES
+from pgctl.agent import refusal, rulebook, start_trial
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import FEATURES, Agent
 from pgctl.config import check, load, local, machine, printed, privileges, sample, secret_files, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration
 from pgctl.config.units import Unit
-from pgctl.ha import decide
 from pgctl.primitives import linux, offload
 from pgctl.primitives.errors import ConfigError, ExitCode, Failure, PgctlError, explained
 
@@ -102,7 +100,7 @@ def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
         _generate_sample(arguments.file)
         return ExitCode.DONE
     if arguments.file == "rules":
-        decide.show(RULES, print)
+        rulebook.show_rules(print)
         return ExitCode.DONE
     path = arguments.file
     patroni_unit = None

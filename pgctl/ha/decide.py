@@ -1,10 +1,9 @@
 """This module turns a view into a decision. It does no I/O, and it has a decision for every view.
 
 The guards are tried first, and then the table of the view's situation. The first rule whose facts all hold gives the
-effects. The module also prints the tables for people (`pgctl-agent rules`).
+effects.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.ha import irreversible
@@ -36,8 +35,8 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.rule import Plan, Rule
-from pgctl.ha.types.view import Decision, MemberRequest, View
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import Decision, View
 from pgctl.primitives.units import Instant
 
 PROBE_AFTER_CONF = 0.3
@@ -73,7 +72,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     memory = memory.put(own_events.record_effects(view, rule.id, plan.effects, plan.reason or rule.sentence))
     callback_effects, memory = callbacks.changes(view, memory, plan.effects)
     permitted_effects = (irreversible.permit(view, effect, rulebook.cases) for effect in plan.effects)
-    rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in permitted_effects)
+    rule_effects = (_with_origin(view, effect, rule.id) for effect in permitted_effects)
     return Decision(
         rule=rule.id,
         sentence=rule.sentence,
@@ -153,32 +152,14 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     return Instant(view.now + min(waits))
 
 
-def _with_origin(effect: Request[Answer], rule_id: str, request: MemberRequest | None) -> Request[Answer]:
+def _with_origin(view: View, effect: Request[Answer], rule_id: str) -> Request[Answer]:
     """Marks a job with the rule that starts it and the request that it fulfils. Any other effect is returned as it is.
 
     The log shows the rule. The request's id lets the agent answer the client that waits for the job.
     """
     if not isinstance(effect, StartJob):
         return effect
+    request = view.member_request
     # The id 0 means that no client has requested the job.
     request_id = request.id if request is not None and isinstance(effect.job, request.fulfilled_by) else 0
-    return replace(effect, job=replace(effect.job, rule=rule_id, request_id=request_id))
-
-
-# --- the tables, for people -------------------------------------------------------------------------------------------
-
-
-def show(rulebook: Rulebook, write: Callable[[str], object]) -> None:
-    """Prints every rule of every table, with its ids, its sentence, the facts that must hold, and its action."""
-    tables = {"guards: in every cycle, before all else": rulebook.guards}
-    tables |= {f"{situation}: {situation.meaning}": table for situation, table in rulebook.tables.items()}
-    for title, table in tables.items():
-        write(title)
-        for rule in table:
-            write(f"  {', '.join(rule.ids):<10} {rule.sentence}")
-            write(f"             when {conditions(rule)} -> {rule.then.__name__.replace('_', ' ')}")
-
-
-def conditions(rule: Rule, separator: str = "; ") -> str:
-    """Returns, in words, the facts that must hold for a rule."""
-    return separator.join(fact.sentence for fact in rule.when) or "always"
+    return StartJob(replace(effect.job, rule=rule_id, begun_without_dcs=view.cluster is None, request_id=request_id))

@@ -2,8 +2,8 @@
 
 import importlib
 
+from pgctl.agent import rulebook
 from pgctl.agent.rulebook import RULES
-from pgctl.ha import decide
 from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types.rule import Rule
 
@@ -32,7 +32,7 @@ def page() -> str:
 def _section(name: str, applies: str, rows: tuple[Rule, ...]) -> list[str]:
     module = importlib.import_module(f"pgctl.ha.rules.{MODULES.get(name, name)}")
     _, _, explanation = (module.__doc__ or "").partition("\n\n")
-    table = [f"| {'<br>'.join(row.ids)} | {decide.conditions(row, '<br>')} | {_action(row)} |" for row in rows]
+    table = [f"| {'<br>'.join(row.ids)} | {rulebook.conditions(row, '<br>')} | {_action(row)} |" for row in rows]
     head = ["| rule | if all of this holds | then |", "|---|---|---|"]
     return [f"## {name}", "", applies, "", explanation.strip(), "", *head, *table, ""]
 

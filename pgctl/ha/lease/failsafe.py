@@ -52,8 +52,7 @@ The premises, which `docs/reference/data-safety.md` names for operators, and `te
 * Clocks agree in their rates, as for every lease. The fence's margin covers the difference.
 * No operator lets an unlisted member lead, by turning failsafe mode off or emptying the DCS, while a leader continues that
   this member cannot reach. One that it can reach is asked (`candidates.electorate`).
-* The members run this release. Patroni promises for its own TTL, and forgets that in a restart. An earlier release ignores
-  the TTL in `/status`, and may take over unlisted on the answers of all listed members, which is unsafe if it stalls first.
+* The members run pgctl. Patroni promises for its own TTL, and forgets that in a restart.
 * No write of `/status`, which is unconditional, arrives so late that the TTL was raised since, and is then lowered again.
 """
 
@@ -166,7 +165,7 @@ def is_in_a_hurry(view: View) -> bool:
     if not view.memory.parts:
         return view.lease.inherited or (view.promise is not None and view.now < view.promise.until)
     job = view.job
-    if job is None or not view.settings.failsafe_mode or not job.job.rule.startswith("cut."):
+    if job is None or not view.settings.failsafe_mode or not job.job.begun_without_dcs:
         return False
     return job.ended or view.since(job.started) < _QUICK_JOB
 
@@ -203,7 +202,7 @@ def members_to_ask(view: View, successor: str = "") -> AskMembers:
 
 
 def promise_ttl(view: View) -> float:
-    """Returns the seconds for which this leader asks for promises (3). A record of an earlier release does not say."""
+    """Returns the seconds for which this leader asks for promises (3). A stored record may lack them."""
     return view.recall(Topology).ttl or view.settings.ttl
 
 
@@ -284,7 +283,7 @@ def promise_left(view: View) -> float:
 
 
 def longest_promise(view: View) -> float:
-    """Returns the seconds that a promise from before a boot can last. Patroni and earlier releases publish no TTL."""
+    """Returns the seconds that a promise from before a boot can last. Patroni publishes no TTL."""
     published = view.last_read.status.failsafe_ttl if view.last_read is not None else 0.0
     return max(published, configured_ttl(view.settings))
 

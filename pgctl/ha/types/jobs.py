@@ -41,6 +41,7 @@ class Job:
 
     rule: str = ""
     """The id of the rule that has started the job, for the log."""
+    begun_without_dcs: bool = False
     request_id: int = 0
     """This is the number of the operator's request that the job fulfils, or 0 if there is none."""
     by: str = ""

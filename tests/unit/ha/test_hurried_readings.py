@@ -2,9 +2,10 @@
 
 from dataclasses import replace
 
-from pgctl.ha import update_memory
+from pgctl.ha import decide, update_memory
 from pgctl.ha.lease import failsafe
-from pgctl.ha.types.jobs import StartStandby
+from pgctl.ha.rules.tables import CORE
+from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
 from tests.scenarios import reader
@@ -21,8 +22,14 @@ def test_cycles_hurry_at_both_ends_of_a_job_that_was_begun_without_the_dcs():
     view = reader.read(["cluster unreadable", "record a,b"])
     view = replace(view, memory=update_memory.update(view))
 
-    def hurries(rule, age, *, ended=False):
-        return failsafe.is_in_a_hurry(replace(view, job=JobState(StartStandby(rule=rule), view.now - age, ended)))
+    def hurries(job, age, *, ended=False):
+        return failsafe.is_in_a_hurry(replace(view, job=JobState(job, view.now - age, ended)))
 
-    assert hurries("cut.50", 1) and hurries("cut.50", 60, ended=True)
-    assert not hurries("cut.50", 60) and not hurries("down.70", 1)
+    without_dcs, with_dcs = _start("cluster unreadable"), _start("leader b")
+    assert hurries(without_dcs, 1) and hurries(without_dcs, 60, ended=True)
+    assert not hurries(without_dcs, 60) and not hurries(with_dcs, 1)
+
+
+def _start(cluster):
+    effects = decide.decide(reader.read([cluster, "server down"]), CORE).effects
+    return next(effect.job for effect in effects if isinstance(effect, StartJob))
