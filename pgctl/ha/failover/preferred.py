@@ -16,9 +16,8 @@ from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.members.member import Member
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn, lag
-from pgctl.primitives.units import CLOCK_TOLERANCE, Instant, show_bytes, show_duration
+from pgctl.primitives.units import Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"
 """The request names this as its author, and so does the event history."""
@@ -124,9 +123,5 @@ def _was_chosen_by_operator(view: ReadView) -> bool:
 
 def _attempts_within_a_day(view: ReadView) -> int:
     """Returns how many switchovers the tag has requested within a day, fulfilled or not."""
-    events = view.cluster.event_history.events
-    kinds = (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
-    attempts = [event for event in events if event.by == REQUESTED_BY and event.what in kinds]
-    parsed_times = (json_values.timestamp(event.at) for event in attempts)
-    ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
-    return sum(-CLOCK_TOLERANCE <= age < _DAY for age in ages)
+    events = view.cluster.event_history.recent(view.wall, _DAY)
+    return sum(event.by == REQUESTED_BY and event.what in (EventKind.SWITCHOVER, EventKind.UNFULFILLED) for event in events)

@@ -12,7 +12,7 @@ Invariant: a server that makes progress has not failed, however slow it is. Ther
 Waits for locks and for standbys are never measured. No other rule stops a server only because it is slow or unresponsive.
 
 A failure is reported after a third of `primary_probe_timeout`, and the agent acts after all of it. Standbys are probed as
-often, so one with the same failure has withdrawn from the election by then. A failure that comes with the primary's load
+often, so one with the same failure keeps out of the election by then. A failure that comes with the primary's load
 cannot be seen on a standby, and may follow each failover. So the number of failovers is limited.
 """
 
@@ -22,9 +22,8 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server.server_state import Phase
 from pgctl.model.server.serving import Cause, FailedProbe
-from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
-from pgctl.primitives.units import CLOCK_TOLERANCE, Instant
+from pgctl.primitives.units import Instant
 
 FAILOVER_RULE = "lead.25"
 """The rule by which a leader whose server does not serve releases the leader lock."""
@@ -168,7 +167,4 @@ def why_no_restart(view: View) -> str | None:
 
 def recent_failovers(view: ReadView) -> int:
     """Returns how often the event history shows that a leader has lately given way because its server did not serve."""
-    failovers = (event for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE)
-    parsed_times = (json_values.timestamp(event.at) for event in failovers)
-    ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
-    return sum(-CLOCK_TOLERANCE <= age < RECENT_WINDOW for age in ages)
+    return sum(event.rule == FAILOVER_RULE for event in view.cluster.event_history.recent(view.wall, RECENT_WINDOW))

@@ -209,6 +209,11 @@ class EventHistory(NamedTuple):
     reported: Reported = Reported()
     known: bool = False
 
+    def recent(self, wall: float, seconds: float) -> list[Event]:
+        """Returns the events of the `seconds` before `wall`. One from the far future has a wrong time, and is left out."""
+        times = ((event, json_values.timestamp(event.at)[0]) for event in self.events)
+        return [event for event, at in times if at is not None and -units.CLOCK_TOLERANCE <= wall - at.timestamp() < seconds]
+
 
 def stamp(wall: float) -> str:
     """Returns seconds since 1970 as the time of an event: UTC, ISO 8601, milliseconds."""
