@@ -14,8 +14,8 @@ Invariant: a member gives up its data only if every acknowledged commit in it is
 instead. These conditions ensure that:
 
 * `/sync` must not list the member. A listed member is promoted on the promise that it has every commit. Only the leader can
-  withdraw that promise, and by doing so it also proves that it is alive.
-* There is one exception. In strict mode, a leader without another standby never withdraws the promise, and commits wait for
+  end that promise, and by doing so it also proves that it is alive.
+* There is one exception. In strict mode, a leader without another standby never ends the promise, and commits wait for
   this member. Then the new data must come from the leader itself, so that it has all WAL that this member has confirmed.
 * The leader must not be about to list the member. The leader adds a standby to its synchronous_standby_names at least three
   cycles before it lists that standby in `/sync`. So a streaming standby checks both: first `/sync`, and then the leader's

@@ -168,8 +168,8 @@ def _may_have_to_give_way(view: ReadView, situation_now: Situation) -> bool:
     start_job_overdue = job_runs_on_leader and job_facts.primary_start_overdue(view)
     promotion_overdue = situation_now in (Situation.LEAD, Situation.JOB) and crash_recovery.is_promotion_overdue(view)
     fails_as_leader = view.leads and has_failed
-    backup_may_yield = situation_now is Situation.BACKUP and (view.cluster.leader is None or fails_as_leader)
-    return stays_down or backup_may_yield or starts_too_long or start_job_overdue or promotion_overdue
+    backup_may_give_way = situation_now is Situation.BACKUP and (view.cluster.leader is None or fails_as_leader)
+    return stays_down or backup_may_give_way or starts_too_long or start_job_overdue or promotion_overdue
 
 
 def _members_outside_sync(view: ReadView) -> frozenset[str]:

@@ -1,5 +1,5 @@
 /* A model of the lease, failsafe mode and resumption, for spin. The proofs that it checks stand at the heads of
-   pgctl/ha/failover/succession.py, failsafe.py and resumption.py, and test_failsafe_model.py runs it.
+   failover/succession.py, lease/failsafe.py and outage/resumption.py in pgctl/ha, and test_failsafe_model.py runs it.
 
    Invariants (see `begin_lease` and `resume`):
    - At most one member has a lease. A server accepts writes only under a lease, which is the fence's job.
@@ -21,8 +21,7 @@
 mtype:Scenario = {
     members_change,  /* the leaders add the member C to /failsafe, and remove it */
     settings_change, /* an operator changes ttl and failsafe_mode, and hosts boot */
-    fence_is_lost,   /* a pause disarms the fence of A, or that fence dies */
-    earlier_release  /* C is not listed, and runs a release in which such a member may take over */
+    fence_is_lost    /* a pause disarms the fence of A, or that fence dies */
 };
 
 /* These are the conditions of the proofs. WITHOUT names one that is left out, and an invariant must then fail. */
@@ -44,9 +43,7 @@ mtype:Condition = {
     checksum_covers_promotion,
     predecessors_server_is_asked,
     silence_after_pause_proves_nothing,
-    all_members_vouch,
-    last_leader_reports_may_resume,
-    no_member_reports_unbound
+    all_members_vouch
 };
 #ifndef WITHOUT
 #define WITHOUT nothing
@@ -99,7 +96,6 @@ typedef Member {
 
     bool has_booted;        /* it has forgotten its last promise */
     mtype:Attempt attempt = idle;
-    byte unasked;           /* an earlier release still needs the answers of these members */
 
     /* These requests are on their way, and name the present revision of /failsafe. */
     bool lock_request;
@@ -140,7 +136,7 @@ inline begin_lease(kind) {
 
 inline forget_list() { my.asks = 0; my.has_written = false }
 
-inline end_cycle(who) { member[who].attempt = idle; member[who].unasked = 0 }
+inline end_cycle(who) { member[who].attempt = idle }
 
 /* reconcile.election_revisions: a request for the lock names the revisions of /config and /failsafe. */
 inline void_elections() {
@@ -259,24 +255,8 @@ inline see_no_leader(is_answered) {
     fi;
     if
     :: is_free && passes_gate(is_answered) && (has(listed, me) || !holds(only_listed_members_run)) -> my.attempt = elected
-    :: is_free && !has(listed, me) && SCENARIO == earlier_release -> my.unasked = listed
     :: else
     fi
-}
-
-/* An earlier release takes over unlisted if all listed members answer that they have no part in failsafe mode, or if one
-   answers `unbound` (agent.api.status). A premise is that no lock has been created since its reading. */
-#define has_no_part(who) (member[who].lease == no_lease && \
-    !has(member[A].rests_on | member[B].rests_on, who) && \
-    (member[who].record_lists == 0 || !holds(last_leader_reports_may_resume)))
-inline ask_as_earlier_release(who) {
-    has(my.unasked, who) && lock == NOBODY && has_no_part(who) ->
-    printf("%c tells %c that it has no part in failsafe mode\n", 'A' + who, 'A' + me);
-    if
-    :: !holds(no_member_reports_unbound) && member[who].vouches_for == 0 -> my.unasked = 0
-    :: else -> my.unasked = my.unasked & ~only(who)
-    fi;
-    my.attempt = (my.unasked == 0 -> elected : idle)
 }
 
 /* leadership.acquire, after Driver._stop_vouching. The record of a leader stays (leader_records.survives). */
@@ -456,8 +436,6 @@ proctype agent(byte me) {
     :: step(see_leader())
     :: step(see_no_leader(true))
     :: step(see_no_leader(false))
-    :: step(ask_as_earlier_release(A))
-    :: step(ask_as_earlier_release(B))
     :: step(request_lock())
     :: step(give_up_waiting())
     :: step(lock_request_arrives())

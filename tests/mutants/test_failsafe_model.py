@@ -16,8 +16,6 @@ SCENARIO_OF = {
     "lowered_ttl_counts_at_once": "settings_change",
     "predecessors_server_is_asked": "fence_is_lost",
     "silence_after_pause_proves_nothing": "fence_is_lost",
-    "last_leader_reports_may_resume": "earlier_release",
-    "no_member_reports_unbound": "earlier_release",
 }
 """The other conditions are needed when the members change."""
 

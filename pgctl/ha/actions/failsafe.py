@@ -136,7 +136,7 @@ def let_lease_end(view: View) -> Plan:
     """Only waits. This cycle has asked for no promises, so a guard soon stops the primary."""
     failure = failsafe_service.failure(view) or ""
     reason = f"{failure}, and {failsafe_service.electable_member(view)} can take over"
-    memory = view.memory.put(failsafe_service.Withdrawal(view.now, failure))
+    memory = view.memory.put(failsafe_service.AbandonedLease(view.now, failure))
     return replace(waiting.wait_soon(view), memory=memory, reason=reason, alarm=True)
 
 
@@ -156,7 +156,7 @@ def resume(view: View) -> Plan:
         else StartPrimary(conf=conf, timeout=timeout)
     )
     memory = view.memory._replace(fence_armed=True).put(failover_requests.NO_HANDOVER, resumption.FreeElection())
-    memory = memory.put(view.recall(failsafe_service.Withdrawal)._replace(was_in_vain=True))
+    memory = memory.put(view.recall(failsafe_service.AbandonedLease)._replace(was_in_vain=True))
     return Plan((ResumeLease(AskMembers(record.others, ping, record.expected_states)), StartJob(job)), memory)
 
 

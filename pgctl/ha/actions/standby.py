@@ -19,7 +19,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import show_bytes
 
 
-def yield_to_substitutes(view: ReadView) -> Plan:
+def name_substitutes(view: ReadView) -> Plan:
     """Names the members with newer data in `/sync`, once the server here has replayed all WAL that it has."""
     plan = follow_soon(view)
     # The replay counts as complete once the WAL position has stood still for a few seconds.

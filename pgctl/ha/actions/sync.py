@@ -28,7 +28,7 @@ def depose(view: ReadView) -> Plan:
     return Plan((DeposeLeader(view.cluster.revision("leader")),), wake_in=0.0, reason=f"leader {view.cluster.leader_name}")
 
 
-def withdraw_standbys(view: ReadView) -> Plan:
+def take_standbys_out_of_sync(view: ReadView) -> Plan:
     """Takes all standbys out of `/sync`, so that none is promoted before it has proven to have every commit."""
     standbys = ", ".join(view.cluster.sync.standbys)
     reason = f"synchronous_standby_names was changed by hand, so {standbys} may lack acknowledged commits"

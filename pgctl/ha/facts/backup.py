@@ -124,8 +124,8 @@ def others_unready_at(view: ReadView) -> Instant | None:
     return remembered.since if others_exist else None
 
 
-def must_yield_to_others(view: ReadView) -> bool:
-    """Returns whether a leader whose data was replaced by a backup must yield. The others may have all of its former WAL."""
+def must_let_others_go_first(view: ReadView) -> bool:
+    """Returns whether a leader whose data was replaced by a backup must release the lock. Others may have newer data."""
     return not _has_target(view) and not view.server.unfinished and bool(_members_that_go_first(view))
 
 

@@ -11,7 +11,7 @@ def last_leader(view: View) -> bool:
     return resumption.is_wanted(view)
 
 
-@fact("all members are back, and none has tried to take over", "the members cannot vouch for this one", resumption.obstacle)
+@fact("all members are back, and none has tried to take over", "another member may have led since", resumption.obstacle)
 def members_vouch(view: View) -> bool:
     return resumption.obstacle(view) is None
 

@@ -74,7 +74,7 @@ class Confirmations(NamedTuple):
     stalled_since: Instant | None = None
 
 
-class Withdrawal(NamedTuple):
+class AbandonedLease(NamedTuple):
     """The leader remembers when it has last let its lease run out, why, and whether it has resumed since."""
 
     at: Instant | None = None
@@ -114,11 +114,10 @@ def failure(view: View) -> str | None:
     settings = view.settings
     if not view.lease.rests_on_promises(view.now) or view.cluster is not None or view.recall(HandoverReport).is_under_way:
         return None
-    last = view.recall(Withdrawal)
-    is_withdrawing = last.at is not None and view.since(last.at) < settings.ttl and not last.was_in_vain
-    if is_withdrawing and (
-        view.busy or view.server.phase is not Phase.PRIMARY
-    ):  # the stop hides the failure, and is no cure
+    last = view.recall(AbandonedLease)
+    is_abandoning = last.at is not None and view.since(last.at) < settings.ttl and not last.was_in_vain
+    is_stopping = view.busy or view.server.phase is not Phase.PRIMARY
+    if is_abandoning and is_stopping:  # the stop hides the failure, and is no cure
         return last.reason
     if commits_stalled_for(view) > settings.ttl:
         return "commits wait for a synchronous standby"
@@ -133,7 +132,7 @@ def failure(view: View) -> str | None:
 
 def electable_member(view: View) -> str | None:
     """Returns a member that could be elected in place of this failing leader."""
-    last = view.recall(Withdrawal)
+    last = view.recall(AbandonedLease)
     if last.was_in_vain and last.at is not None and view.since(last.at) < RETRY_AFTER:
         return None
     electable = (peer.name for peer in _possible_leaders(view) if _would_be_elected(view, peer))
@@ -148,9 +147,7 @@ def successor(view: View) -> str:
         for peer in _possible_leaders(view)
         if peer.knows_failsafe_handover and any(sender.confirms_as(peer.name) for sender in streaming)
     )
-    # A release without leader records ignores the request. Only an answer that vouches shows what a member runs now.
-    earlier = view.leader_record.without_record if view.leader_record is not None else ()
-    best = max(able, key=lambda peer: (bool(peer.report.vouches_for), peer.name not in earlier, peer.position), default=None)
+    best = max(able, key=lambda peer: peer.position, default=None)
     return best.name if best is not None and commits_stalled_for(view) else ""
 
 

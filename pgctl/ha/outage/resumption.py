@@ -19,8 +19,7 @@ comes with the checksum that the record of L expects. L resumes only if all memb
    a leader. If that has the same checksum again, then L holds the lock again, and no member was promoted meanwhile. A
    reading that lags could pretend that, so an agent does not write the same record again for a TTL.
 
-3. No unlisted member has led, because none may (`failsafe`, 1). One that runs an earlier release would if L answered that it
-   has no part in failsafe mode. So L reports `may_resume` and `failsafe_mode_is_active` until its record rules that out.
+3. No unlisted member has led, because none may (`failsafe`, 1).
 
 4. No member leads afterwards. The promises last as long as the new lease, as in every round. But a member may have won an
    election before its promise, and stalled until after it, while L has made commits and could change no key. So a member
@@ -37,15 +36,14 @@ and 2 hold again: the last other member to hold the lock could get its record ba
 
 A new agent of L need not resume if it finds the primary running under its predecessor's fence (`may_inherit_lease`). The
 fence's deadline is that agent's lease, which has not ended, and by 1 the record says whom it would have asked. So the new
-agent is in the state of a leader that has not read the DCS for a moment, and ordinary promises are enough. If the
-predecessor was an earlier release, the record is discarded.
+agent is in the state of a leader that has not read the DCS for a moment, and ordinary promises are enough.
 
 The premises are those of `failsafe`, and these, which `docs/reference/data-safety.md` names for operators:
 
 * No operator overrules `/failsafe` unseen by all of its members, as by turning failsafe mode off, or with an empty DCS.
 * The record is current: a disk keeps what was flushed, and another program that manages the member leaves a trace
   (`agent.predecessor`). Otherwise only the other members' checksums and WAL show that it is outdated. So L does not resume
-  if it is listed alone, or if its list has Patroni or an earlier release, which keep no record.
+  if it is listed alone, or if its list has Patroni, which keeps no record.
 
 A round binds the members even if it fails. So L first asks for their status, and lets an election go first if any of them
 reaches the DCS: a leader with the DCS can replace a lost standby, and L cannot.
@@ -128,11 +126,11 @@ def objectors(view: View) -> tuple[str, ...]:
 
 def _lasting_obstacles(view: View, record: LeaderRecord) -> Iterator[str]:
     if record.without_record:
-        yield f"the agent of {show_list(record.without_record)} is Patroni or an earlier pgctl, which cannot vouch for it"
+        yield f"the agent of {show_list(record.without_record)} is Patroni, which keeps no record of the last leader"
     if record.objectors:
         yield f"{show_list(record.objectors)} {_DOUBT}"
     if not record.others:
-        yield "there is no other member that could vouch for it"
+        yield "no other member could confirm that it was the last leader"
     if not view.settings.failsafe_mode or view.settings.synchronous != record.sync.active:
         yield "its copy of the cluster's settings is missing or outdated"
 

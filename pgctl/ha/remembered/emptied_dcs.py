@@ -14,7 +14,7 @@ needs those votes too. A member *votes* for a candidate by reporting that it has
 The premises are these. Nothing enforces them, and `docs/reference/data-safety.md` names them.
 
 * The candidate has a copy. It has none if only Patroni has managed its data, or if the file could never be written.
-* The voters report their copies, which Patroni and earlier releases do not.
+* The voters report their copies, which Patroni does not.
 * The voters still have the data that they had. With `/sync` and `/status`, the evidence against that is lost too.
 """
 

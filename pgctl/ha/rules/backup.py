@@ -38,7 +38,7 @@ def recover(view: ReadView) -> Plan:
     return Plan((*claim, *reconcile.set_fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
 
 
-def yield_to_others(view: ReadView) -> Plan:
+def let_others_go_first(view: ReadView) -> Plan:
     """Waits for a member with newer data than the backup to take over.
 
     In synchronous mode a member is eligible only if `/sync` lists it, and none of the listed members has come up. So this
@@ -67,7 +67,7 @@ BACKUP = (
         "backup.05",
         "no member that `/sync` names has come up, and another has newer data than the backup: let it take over",
         [backup_facts.outlived],
-        yield_to_others,
+        let_others_go_first,
         waits.for_newer_data,
     ),
     # The backup becomes the cluster's data if an operator wants that, if this is the only member, or if no other took over.

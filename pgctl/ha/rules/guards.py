@@ -1,6 +1,6 @@
 """The guards are the rules that every cycle tries first, in any situation and during any job.
 
-A guard that touches the server, or judges its data, yields to a job that owns them; the fence then stops a primary whose
+A guard that touches the server, or judges its data, waits for a job that owns them; the fence then stops a primary whose
 lease ends. A job that owns neither holds up no guard. If the primary dies meanwhile, the situation is `lame` (a leader whose
 server is down), and its rules restart or replace the primary.
 
@@ -102,7 +102,7 @@ def _why_data_cannot_serve(view: ReadView) -> str | None:
     if server.server_down(view) and not view.server.to_recover and leadership.sync_names_another_leader(view):
         return f"`/sync` names {view.cluster.sync.leader} as the leader, which may have commits that are missing here"
     lock_predates_restore = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
-    if lock_predates_restore and backup.must_yield_to_others(view):
+    if lock_predates_restore and backup.must_let_others_go_first(view):
         return "a backup was restored here, and others may have newer data"
     return None
 
@@ -233,7 +233,7 @@ GUARDS = (
         "lead.22 lame.07 job.21 paused.22 race.14",
         "commits have not waited for the synchronous standbys: take them out of `/sync`",
         [server.sync_was_bypassed],
-        sync.withdraw_standbys,
+        sync.take_standbys_out_of_sync,
     ),
     *serving.GUARDS,
     rule(

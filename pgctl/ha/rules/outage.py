@@ -30,7 +30,7 @@ GUARDS = (
     ),
     local_rule(
         "cut.45",
-        "this member was the last leader, and all members vouch for it: resume in failsafe mode",
+        "this member was the last leader, and all members confirm that: resume in failsafe mode",
         [failsafe.members_vouch, ~failsafe.election_goes_first, ~server.failed_recently],
         actions.resume,
     ),

@@ -82,7 +82,7 @@ RACE = (
         "race.77",
         "the data here is stale, and a member that `/sync` does not name has more WAL: let it take over",
         [leadership.substitute_unlisted],
-        standby.yield_to_substitutes,
+        standby.name_substitutes,
         waits.for_leader,
     ),
     rule(

@@ -111,7 +111,7 @@ def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
     if current.published != goal.published and may_publish(goal.published, current):
         return goal.published
     if not overlap(current.published, current.required):
-        return PublishedVoters()  # `/sync` promises more than PostgreSQL ensures, so the promise is withdrawn
+        return PublishedVoters()  # `/sync` promises more than PostgreSQL ensures, so it is emptied
     if current.required == goal.required:
         return _publish_proven(current, goal)
     if overlap(current.published, goal.required) and nested(current.published.voters, goal.required.names):

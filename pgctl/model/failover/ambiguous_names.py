@@ -44,7 +44,7 @@ def in_answer(cluster: Cluster, primary: PeerStatus | None) -> AmbiguousNames:
         return {}
     senders = primary.senders or ()
     if not any(sender.pid for sender in senders) and primary.report.replication:
-        # Patroni and earlier releases give the addresses only in this field.
+        # Patroni gives the addresses only in this field.
         senders = tuple(WalSender(*row) for row in primary.report.replication)
     return find(cluster, senders)
 

@@ -260,10 +260,10 @@ def _answers_for_failover_from_leader(cluster: Cluster, statuses: Mapping[str, P
 
 
 def _answers_once_named(candidate: str | None, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
-    """Lets the candidate of a failover back into the election if it has withdrawn, unless its server does not serve.
+    """Lets the candidate of a failover back in if it keeps out of elections, unless its server does not serve.
 
-    The request itself ends a withdrawal for a foreign timeline (`ha.replication.foreign_timeline`). A member that has
-    withdrawn always reports the tag nofailover, so only its agent can check that tag.
+    The request itself overrules a foreign timeline (`ha.replication.foreign_timeline`). A member that keeps out of
+    elections always reports the tag nofailover, so only its agent can check that tag.
     """
     answer = statuses.get(candidate or "")
     if answer is None or not answer.withdrawn or answer.probe_failure:

@@ -31,7 +31,7 @@ All that assumes that a listed member still has the WAL that it had. Two signs s
   and gives no vote. A stale standby is not eligible, and a stale leader needs the votes of its standbys. That is evidence,
   and no timeout overrules it.
 * A member's data are *unverified*: its agent has not seen the server work since a start, so they may be from a snapshot.
-  It then vouches, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
+  It then counts, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
   The candidate fetches that WAL. That is mere doubt, because a busy primary nearly always has more WAL than its standby.
   So it ends at a deadline (`Election.doubts_over`).
 
@@ -47,8 +47,8 @@ Premises of the election as a whole:
 * Each acknowledged commit was flushed by the listed standbys, so that a winner's lag holds none. If the leader reports
   `local_commits`, or lists no standby, maximum_lag_on_failover applies again. That page names the other cases.
 * Only the listed member confirms under its name. The leader checks that (`ambiguous_names`), and that page names the delay.
-* A later timeline has the commits of the earlier ones. A member on a timeline that no leader has opened withdraws, unless
-  it has every commit (`ha.replication.foreign_timeline`).
+* A later timeline has the commits of the earlier ones. A member on a timeline that no leader has opened is not eligible,
+  unless it has every commit (`ha.replication.foreign_timeline`).
 * Only the winner is promoted. An agent stops a server that was promoted by hand while `/sync` names another leader
   (race.15). A requested failover skips the proof on purpose.
 """

@@ -3,7 +3,7 @@
 host b  catalog                                `register_service` is on
 round  agreed b  offer b  [lossy]  [lsn 0/50]  b offers to take over, in a failover, and has that much WAL
 memory  report stopping|failed                 what this leader has made of that offer
-peer a  report none|stopping|failed|resigned   the same in its status; without it the peer runs an earlier release
+peer a  report none|stopping|failed|resigned   the same in its status; without it the peer runs Patroni
 promise a 12  released                         the promise has ended early
 promise a 12  [by-all]  [successor c]          what the leader has said with its request
 record a,b,c  [without c]                      the leader record: a has led on timeline 1, synchronous with b; c runs Patroni
@@ -17,7 +17,7 @@ memory  [free-election 9]  [commits-stalled 9]   for so many seconds
 
 from dataclasses import replace
 
-from pgctl.ha.outage.failsafe_service import Confirmations, Withdrawal
+from pgctl.ha.outage.failsafe_service import AbandonedLease, Confirmations
 from pgctl.ha.outage.resumption import FreeElection, RefusedRound
 from pgctl.model.server.server_state import WalEnd
 from pgctl.model.settings.settings_table import SyncMode
@@ -77,9 +77,9 @@ def memory(draft, words):
     if seconds := words.number("round-refused"):
         draft.memory = draft.memory.put(RefusedRound(NOW - seconds, "b: status 401"))
     if words.flag("withdrawing"):
-        draft.memory = draft.memory.put(Withdrawal(NOW - 1, "commits wait"))
+        draft.memory = draft.memory.put(AbandonedLease(NOW - 1, "commits wait"))
     if seconds := words.number("in-vain"):
-        draft.memory = draft.memory.put(Withdrawal(NOW - seconds, was_in_vain=True))
+        draft.memory = draft.memory.put(AbandonedLease(NOW - seconds, was_in_vain=True))
     if seconds := words.number("free-election"):
         draft.memory = draft.memory.put(FreeElection(NOW - seconds, NOW))
     if seconds := words.number("commits-stalled"):
