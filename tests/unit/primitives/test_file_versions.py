@@ -10,11 +10,13 @@ import pytest
 from pgctl.agent.fencing import record
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.shared import failsafe_promise
+from pgctl.agent.shared.leader_record import LeaderRecordFile
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.sqlite.store import SqliteStore
-from pgctl.postgresql.config import recovery_target, settings_copy
+from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy, yield_mark
 from pgctl.postgresql.operations import outside, restored, tablespaces
 from pgctl.postgresql.process import rewinding
+from pgctl.postgresql.wal import archive_backlog
 from pgctl.primitives.clock import SystemClock
 from tests import released_files
 from tests.released_files import LINE, OBJECT, RELEASED, instance
@@ -42,7 +44,31 @@ def keys(directory):
         return {key: item.value for key, item in store.snapshot(budget=10).items.items()}
 
 
+def leader(directory):
+    found = LeaderRecordFile(str(directory / "data")).load()
+    return found.is_leaders, found.timeline, sorted(found.members), found.permits_resumption
+
+
+def promotion(directory):
+    (line,) = dcs_copies.read_promotion(directory / "data").lines
+    return line.timeline, line.reason
+
+
+def last_parameters(directory):
+    (directory / "data/PG_VERSION").write_text("15\n")
+    return last_run.read(instance(directory)).values["max_connections"]
+
+
 READ = {
+    "data/pgctl.leader.json": (leader, (True, 2, ["pg1", "pg2"], True)),
+    "data/pgctl.promotion.json": (promotion, (1, "no recovery target specified")),
+    "data/pgctl.names.json": (lambda at: bool(dcs_copies.read_names(at / "data", "demo").synchronous), True),
+    "data/pgctl.parameters.json": (last_parameters, "50"),
+    "data/pgctl.yields.json": (lambda at: yield_mark.read(at / "data"), "7001"),
+    "data/pg_wal/pgctl.backlog.json": (
+        lambda at: archive_backlog.read(at / "data"),
+        (2, ("000000010000000000000003",), "000000010000000000000002", ""),
+    ),
     "fence": (fence, (True, 30 * 10**9, 5 * 10**9, 4711, (2 * 10**9, 4712, record.checksum("/data")))),
     "promise": (promise, (40.0, "alpha")),
     "store.gz": (keys, {"config": '{"ttl":30}'}),
