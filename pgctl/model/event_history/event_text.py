@@ -220,6 +220,8 @@ def side_effects(event: Event) -> list[str]:
 def _what_happened(event_history: EventHistory, event: Event) -> str:
     """Returns the event's main sentence: its failure, or else the first template whose placeholders all have a value."""
     wording = WORDINGS.get(event.what, _WORDING_OF_UNKNOWN_KIND)
+    if event.what == EventKind.DEMOTION and leader_change.follows_crash(event_history.events, event):
+        wording = WORDINGS[EventKind.STOP]._replace(by_rule=wording.by_rule)  # it may have been recovering
     values = _placeholder_values(event_history, event)
     if event.failed:
         error, _, hint = Failure.parse(event.failed)

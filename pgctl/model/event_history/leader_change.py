@@ -30,7 +30,9 @@ _CRASH_NOTICED_WITHIN_S = 15.0
 """An agent reads a crash in its server's log within so many seconds, and a failover may be quicker."""
 _SAME_PRIMARY_WITHIN_S = 60.0
 """A primary that is stopped longer after a failover may be one that somebody has started since, as after a boot."""
-_WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | INCIDENTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
+_WITHOUT_EFFECT_ON_SERVER = (
+    ENDED_REQUESTS | INCIDENTS | {EventKind.UNFULFILLED, EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
+)
 _STANDBY_RECOVERY_RULES = frozenset({"restored.30", "restored.55"})
 """These rules recover a standby, which stays at its recovery target until a promotion begins another timeline."""
 
@@ -165,6 +167,12 @@ def account(event_history: EventHistory, failover: Event) -> list[Event]:
 def logged_crashes(events: Sequence[Event]) -> list[Event]:
     """Returns the events that quote a server's log about a crash, the oldest first."""
     return sorted({event for event in events if event.what == EventKind.CRASH and not event.noticed}, key=time_of)
+
+
+def follows_crash(events: Sequence[Event], stop: Event) -> bool:
+    """Returns whether the server logged a crash so shortly before this stop that it may not have served in between."""
+    crashes = (crash for crash in logged_crashes(events) if crash.member == stop.member)
+    return any(0 <= (time_of(stop) - time_of(crash)).total_seconds() <= _CRASH_NOTICED_WITHIN_S for crash in crashes)
 
 
 def _longest_known_downtime_s(failover: Event) -> float:

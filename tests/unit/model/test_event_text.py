@@ -95,3 +95,20 @@ def test_a_kind_of_another_release_is_shown_and_written_back_unchanged():
     assert {event} == {events.from_mapping(stored)}
     assert event.what not in set(EventKind)
     assert event_text.describe(EventHistory(), event) == "a reported this event."
+
+
+@pytest.mark.parametrize(
+    ("crashed_at", "member", "has_served"),
+    [("00:09.930", "a", False), ("00:09.930", "b", True), ("00:10.070", "a", True)],
+)
+def test_a_stop_just_after_a_crash_is_not_told_as_that_of_a_primary(crashed_at, member, has_served):
+    """No cycle has seen the crash, so the agent has recorded the stop as that of a primary."""
+    crash = Event(f"2030-01-02T00:{crashed_at}+00:00", "crash", member, why="terminated by signal 9")
+    stop = Event(EARLIER, "demotion", "a", rule="lead.70", by="alice")
+    assert describe(stop, crash).startswith("The primary on a" if has_served else "The server on a")
+
+
+def test_a_switchover_that_is_given_up_does_not_turn_its_stop_into_a_crash():
+    stop = Event(EARLIER, "demotion", "a", rule="lead.70")
+    given_up = Event("2030-01-02T00:00:15+00:00", "unfulfilled", "a", rule="lame.90", why="a did not stop cleanly in time")
+    assert describe(START._replace(crashed=True), stop, given_up).startswith("The server on a was down and was restarted")
