@@ -10,7 +10,10 @@ pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_sweep() { make -s sweep ONLY= JOBS="$(nproc)"; }
-part_e2e() { need_emulators && scripts/develop/kube-apiserver.sh >/dev/null && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
+part_e2e() {
+    need_emulators && scripts/develop/kube-apiserver.sh >/dev/null && scripts/develop/last-release.sh >/dev/null &&
+        pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"
+}
 part_upgrades() (
     # Logical slots survive an upgrade only from 17 on, so their tests need a version after that.
     conda_environment postgresql/18 postgresql=18 >/dev/null && regress=$(need_regression_tests) || exit
