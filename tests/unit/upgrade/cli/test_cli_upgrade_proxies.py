@@ -65,7 +65,7 @@ def test_a_failed_restart_leaves_the_proxies_alone(prod, patches):
 @pytest.mark.usefixtures("patches")
 def test_a_host_that_has_not_followed_is_named(prod, monkeypatch):
     monkeypatch.setattr(proxy_members, "_FOLLOW_WITHIN", 0.1)
-    prod.agent("b").answers["POST", "/proxy-check"] = (200, {"applied": True})
+    prod.agent("b").answers["POST", "/proxy-check"] = (503, "the agent is starting")
     prod.agent("c").answers["POST", "/proxy-check"] = (200, Standing(applied=True)._asdict())
     result = prod.run("upgrade", "--force")
     assert result.exit_code == 1 and "but c did not follow" in result.stderr and "b does not say" in result.stderr
