@@ -30,7 +30,7 @@ def add(
     `statuses` are recent answers, and without them the members are asked. Only servers that serve count. A command for
     several clusters gives the `scope`, which the warnings then name. With `is_stop_later` a long preparation comes first.
     """
-    members = {member.name: member for member in stopped if member and member.api_url}
+    members = {str(member.name): member for member in stopped if member and member.api_url}
     if statuses is None:
         statuses = {status.name: status for status in member_operations.ask_status(context, list(members.values()))}
     serving = [statuses[name] for name in members if name in statuses and restarts.is_serving(statuses[name])]
