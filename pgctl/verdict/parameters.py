@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from pgctl.model.failover import hazards
-from pgctl.model.settings import memory_limits
+from pgctl.model.settings import memory_limits, result_parameters
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 from pgctl.verdict.finding import Finding
@@ -30,9 +30,14 @@ def changing_results(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         # The standby's own comparison has ruled out a change that has reached only one of the two so far.
         if answer.report.answers_differ and (difference := hazards.parameter_difference(answer, reading.leader_answer)):
+            leaders = reading.leader_answer.report.result_parameters if reading.leader_answer else None
+            differences = result_parameters.differences(answer.report.result_parameters or {}, leaders or {})
+            # A locale is published without its encoding, and PostgreSQL would refuse that spelling.
+            settings = (f"{name}={'LOCALE' if name.startswith('lc_') else value}" for name, _, value in differences)
+            command = reading.command("edit-config", *(word for setting in settings for word in ("-p", setting)))
             remedy = (
-                f"set one value with `{reading.command('edit-config', '-p', 'NAME=VALUE')}`, and remove the others "
-                "with ALTER SYSTEM RESET, or from the hosts' own files"
+                f"give all members the leader's value with `{command}`, and remove each member's own with "
+                "ALTER SYSTEM RESET, or from its file"
             )
             problem = f"{answer.name} would give other results than the leader, and gets no readers"
             yield Finding(problem, f"{answer.name} {difference}", remedy, answer.name)

@@ -11,7 +11,7 @@ from greenlet import getcurrent
 
 import pgctl
 from pgctl.agent import wiring
-from pgctl.agent.collectors import databases, host, logins, parameters, proxies, server_log
+from pgctl.agent.collectors import databases, hazard, host, logins, parameters, proxies, server_log
 from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
 from pgctl.model.reports.etcd_status import EtcdHost
@@ -69,7 +69,7 @@ SUBSTITUTES = (
     (own_restart, "updates", SimpleNamespace(installed_version=lambda: pgctl.__version__)),
     (etcd_program, "restart", lambda *_, **__: EtcdHost()),
     (databases.Databases, "renew_catalogs", nothing),
-    (databases.Databases, "read_collations_of_standby", nothing),
+    (hazard.FirstComparison, "_compare", nothing),
     (host, "updates", SimpleNamespace(installed_version=str, is_replaced=_are_binaries_replaced)),
     (
         proxies,

@@ -148,7 +148,8 @@ def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: 
     """Whether this is a standby that may serve reads, and that meets the query's demands. Raises BadQuery."""
     view = snapshot.view
     is_standby = report.role == Role.REPLICA and not snapshot.promoted
-    if not is_standby or view.host.tags.noloadbalance or report.answers_differ or _has_diverged_data(snapshot):
+    may_answer_differently = report.answers_differ or snapshot.awaits_comparison
+    if not is_standby or view.host.tags.noloadbalance or may_answer_differently or _has_diverged_data(snapshot):
         return False
     if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):
         return False

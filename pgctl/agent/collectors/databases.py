@@ -104,11 +104,9 @@ class Databases(Collector):
             self._query(partial(self._read_catalogs, view))
             self._catalogs_read_at = clock.now()
 
-    def read_collations_of_standby(self) -> None:
-        """Reads a standby's collations ahead of its first round, because readers are sent to it as soon as it runs."""
-        view = self._services.published_state.last_view
-        if view.server.phase is Phase.STANDBY and collector.may_query_server(view):
-            self._query(partial(self._read_catalogs, view))
+    def read_collations(self, view: View) -> None:
+        """Reads the collations of the databases ahead of the first round. Any thread may call it."""
+        self._query(partial(self._read_catalogs, view))
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
         """Runs one round. Returns a longer interval until the next one if all is well, or else None for the usual one."""

@@ -6,15 +6,19 @@ be known in advance, because the leader can no longer be asked when an election 
 Most hazards show in *trials*, which test in each database what a change of primary needs (`database_trials`).
 """
 
+import math
 from typing import NamedTuple
 
-from pgctl.agent.collectors.collector import SOON, Collector, Trigger
-from pgctl.agent.shared.observations import Part
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger, may_query_server
+from pgctl.agent.collectors.databases import Databases
+from pgctl.agent.shared.observations import Part, incarnation
 from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
 from pgctl.model.failover import hazards
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
@@ -58,6 +62,11 @@ class OwnHazard(Collector):
         if _compared_fields(own_report) != self._last_compared_fields and not own_report.trials_under_way:
             self.bring_forward()
 
+    def compare_new_standby(self) -> None:
+        """Compares in the caller's thread. A difference counts at once, because this server has no readers to disturb."""
+        self._parameters_differ_since = Instant(-math.inf)
+        self.run_for_request(Trigger.SCHEDULE)
+
     def collect(self, view: View, trigger: Trigger) -> float | None:
         """Publishes the hazard if it has changed. While no leader answers, the last one stays: an election needs it."""
         self._last_compared_fields = _compared_fields(self._services.published_state.observations)
@@ -88,7 +97,8 @@ class OwnHazard(Collector):
         # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
         leader_lacks_trials = not leader_status.patroni and leader_status.report.failed_trials is None
         self._were_trials_missing = own_status.report.failed_trials is None or leader_lacks_trials
-        if not self._is_confirmed(hazards.parameter_difference(own_status, leader_status), trigger):
+        is_confirmed = self._is_confirmed(hazards.parameter_difference(own_status, leader_status), trigger)
+        if not (is_confirmed or hazards.collation_difference(own_status, leader_status)):
             return None
         if hazard := hazards.find(cluster, own_status, leader_status):
             still_differs = self._were_trials_missing and self._published.answers_differ
@@ -113,6 +123,48 @@ class OwnHazard(Collector):
             self._parameters_differ_since = now
         # For a request the leader has observed its parameters anew.
         return trigger is not Trigger.SCHEDULE or now - self._parameters_differ_since > self._parameters.every
+
+
+class FirstComparison:
+    """Compares a standby with the leader as soon as it has opened. Until then it gets no readers.
+
+    One attempt ends the wait, whatever its result: without a leader the standbys are all that readers have.
+    """
+
+    def __init__(self, services: SharedServices, databases: Databases, parameters: Collector, hazard: OwnHazard) -> None:
+        self._services = services
+        self._databases = databases
+        self._parameters = parameters
+        self._hazard = hazard
+        self._attempted_for: object = None
+        """The `incarnation` of the server at the last attempt."""
+
+    @property
+    def task(self) -> Task:
+        return Task("collations", self._run, condition=_open_standby)
+
+    def is_awaited(self, view: View) -> bool:
+        """Returns whether an attempt is due. None is made while the probe has trouble, as under overload."""
+        is_new_standby = view.server.phase is Phase.STANDBY and incarnation(view) not in (None, self._attempted_for)
+        return is_new_standby and not any(view.server.probe)
+
+    def _run(self) -> None:
+        view = self._services.published_state.last_view
+        if _open_standby(view) and incarnation(view) != self._attempted_for:
+            try:
+                self._compare(view)
+            finally:
+                self._attempted_for = incarnation(view)
+
+    def _compare(self, view: View) -> None:
+        self._databases.read_collations(view)
+        self._parameters.run_for_request()
+        self._hazard.compare_new_standby()
+
+
+def _open_standby(view: View) -> object:
+    """Returns a value that changes with each start of a standby, and is true once a collector may query it."""
+    return view.server.phase is Phase.STANDBY and may_query_server(view) and incarnation(view)
 
 
 def _status_path(trigger: Trigger) -> str:

@@ -3,9 +3,9 @@
 A client can ask for the cheap observations, or for the *trials*, which test what a change of primary needs.
 """
 
-from pgctl.agent.collectors.collector import Trigger, may_query_server
+from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.databases import Databases
-from pgctl.agent.collectors.hazard import OwnHazard
+from pgctl.agent.collectors.hazard import FirstComparison, OwnHazard
 from pgctl.agent.collectors.host import ConfigurationFiles, OwnFile, Updates
 from pgctl.agent.collectors.logins import Logins
 from pgctl.agent.collectors.other_agents import OtherAgents
@@ -13,12 +13,11 @@ from pgctl.agent.collectors.parameters import ResultParameters
 from pgctl.agent.collectors.proxies import Proxies
 from pgctl.agent.collectors.server_log import ServerLog
 from pgctl.agent.collectors.subscriptions import Subscriptions
-from pgctl.agent.shared.observations import Part, incarnation
+from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.server.server_state import Phase
 
 _TRIALS_LEAD = 30.0
 """A candidate begins to repeat its trials at least so many seconds before a scheduled switchover."""
@@ -36,6 +35,7 @@ def tasks(services: SharedServices) -> list[Task]:
     databases = Databases(services, files, subscriptions)
     parameters = ResultParameters(services)
     hazard = OwnHazard(services, parameters)
+    first_comparison = FirstComparison(services, databases, parameters, hazard)
     other_agents = OtherAgents(services)
     server_log = ServerLog(services, databases, subscriptions)
     # Each of these may use what those before it have observed.
@@ -71,16 +71,12 @@ def tasks(services: SharedServices) -> list[Task]:
     published.renew_observations = renew_observations
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations
+    published.awaits_comparison = first_comparison.is_awaited
     return [
         *(collector.task for collector in (updates, proxies, subscriptions, other_agents, *trial_collectors)),
-        Task("collations", databases.read_collations_of_standby, condition=_open_standby),
+        first_comparison.task,
         Task("trials for a switchover", prepare_for_switchover, every=_TRIALS_LEAD / 2, condition=is_switchover_near),
     ]
-
-
-def _open_standby(view: View) -> object:
-    """Returns a value that changes with each start of a standby, and is true once a collector may query it."""
-    return view.server.phase is Phase.STANDBY and may_query_server(view) and incarnation(view)
 
 
 def is_switchover_near(view: View) -> bool:

@@ -71,6 +71,8 @@ class AgentSnapshot:
     """This says which alerts have been sent. It is None while alerts are off."""
     observations: MemberReport = MemberReport()
     """These are the fields of the member's report that tasks observe between cycles."""
+    awaits_comparison: bool = False
+    """The standby has just opened, and the agent has yet to ask whether it gives the same answers as the leader."""
     contact: Contact = Contact()
     """This is what has been heard of the other cluster of a pair."""
     promoted: bool = False
@@ -152,6 +154,8 @@ class PublishedState:
         """What has been heard of the other cluster of a pair."""
         self.collected = Observations()
         """The collectors, tasks that each observe one subject, store their results here. `observations` merges them."""
+        self.awaits_comparison: Callable[[View], bool] = lambda view: False
+        """See `AgentSnapshot.awaits_comparison`. `collectors.table` assigns it."""
         self.renew_observations: Callable[[], None] = lambda: None
         """Queries the server for `observations`, unless that has just been done."""
         self.repeat_trials: Callable[[bool], None] = lambda is_routine: None
@@ -241,6 +245,7 @@ class PublishedState:
         server = self._present_server_state(view)
         if server is not view.server:
             view = replace(view, server=server)
+        awaits_comparison = self.awaits_comparison(view)  # before the observations, which then have its result
         view_predates_promotion = self._promoted_at is not None and view.now <= self._promoted_at
         return replace(
             snapshot,
@@ -253,6 +258,7 @@ class PublishedState:
             dcs=self.dcs,
             alerts=self.alerts,
             observations=self.observations,
+            awaits_comparison=awaits_comparison,
             contact=self.contact,
             promoted=view_predates_promotion and (server.phase is Phase.STANDBY or server.is_read_only_subscriber),
         )

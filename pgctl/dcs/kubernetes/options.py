@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.layout import Layout
 from pgctl.model.documents import member_document
+from pgctl.model.failover.hazards import Hazard
 from pgctl.model.members.member import Member, State
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
@@ -49,13 +50,14 @@ def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
 def _role_label_values(names: LabelNames, member: Member, *, is_leader: bool) -> tuple[str | None, str | None]:
     """Returns the standard and the configured label value for the member's role.
 
-    Both are None, so that no Service selects the pod, if a member without the leader lock does not run, is drained, or is a
-    primary.
+    Both are None, so that no Service selects the pod, if a member without the leader lock does not run, is drained, is a
+    primary, or would give other answers than the leader.
     """
     role = member.role
     if is_leader:
         return "primary", (names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value)
-    if member.state != "running" or not role or role == "primary" or member.drained:
+    answers_differ = member.hazard in (Hazard.COLLATION, Hazard.PARAMETERS)
+    if member.state != "running" or not role or role == "primary" or member.drained or answers_differ:
         return None, None
     return role, (names.follower_label_value if role == "replica" else role)
 

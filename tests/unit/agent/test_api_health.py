@@ -71,6 +71,7 @@ MATRIX: list[tuple[str, AgentSnapshot, str]] = [
     ("replica with noloadbalance", snapshot(standby(), cluster(), me=host(noloadbalance=True)), "H"),
     ("replica that sorts differently",
      replace(snapshot(standby(), cluster()), observations=MemberReport(answers_differ=True)), "H"),
+    ("replica that is not compared yet", replace(snapshot(standby(), cluster()), awaits_comparison=True), "H"),
     ("replica, starting", snapshot(STARTING, cluster()), ""),
     ("replica, stopped", snapshot(STOPPED, cluster()), ""),
     ("replica, a query without answer", snapshot(standby(phase=Phase.HUNG), cluster()), ""),

@@ -1,11 +1,13 @@
 """What the collectors publish, and for how long. A standby's hazard is remembered for the election."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from pgctl.agent.collectors import table
 from pgctl.agent.collectors.collector import Collector, Trigger
+from pgctl.agent.collectors.hazard import FirstComparison
 from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.agent.shared.observations import Part
@@ -77,6 +79,20 @@ def test_a_parameter_is_a_hazard_unless_the_leader_only_lags_behind_a_change():
     assert [standby.hazard("a", "2.41", result_parameters=tokyo) for _ in range(3)][-1] == "parameters"
     assert standby.services.published_state.observations.answers_differ
     assert standby.hazard("a", "2.41", result_parameters={}) == ""
+
+
+def test_a_new_standby_gets_no_readers_until_one_comparison_was_attempted():
+    services = Standby().services
+    published = services.published_state
+    comparison = FirstComparison(services, Mock(), Mock(), hazard := Mock())
+    published.awaits_comparison = comparison.is_awaited
+    hazard.compare_new_standby.side_effect = lambda: seen.append(comparison.is_awaited(view))
+    for pid in (7, 8):
+        seen = []
+        view = replace(published.last_view, server=replace(snapshots.standby(), postmaster=Postmaster(pid, 1)))
+        published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
+        comparison.task.work()
+        assert seen == [True] and not comparison.is_awaited(view)
 
 
 def test_the_leader_has_no_hazard():

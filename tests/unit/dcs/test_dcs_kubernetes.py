@@ -18,6 +18,8 @@ from pgctl.dcs.kubernetes.objects import WriteStamps
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.kubernetes.options import LabelNames
 from pgctl.model.documents import cluster_documents
+from pgctl.model.documents.member_document import write_member
+from pgctl.model.members.member import Member
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
@@ -325,6 +327,12 @@ def test_a_watch_may_add_an_object_while_a_list_is_noted() -> None:
 def test_the_role_label(state: str, role: str, leads: bool, label: str | None) -> None:
     member = json.dumps({"state": state, "role": role})
     assert kubernetes_options.pod_labels(LabelNames(), member, is_leader=leads) == {"role": label}
+
+
+@pytest.mark.parametrize(("hazard", "label"), [("collation", None), ("parameters", None), ("replication-login", "replica")])
+def test_a_standby_whose_answers_differ_is_in_no_service(hazard: str, label: str | None) -> None:
+    member = write_member(Member("b", state="running", role="replica", hazard=hazard))
+    assert kubernetes_options.pod_labels(LabelNames(), member, is_leader=False) == {"role": label}
 
 
 def test_labels_go_by_the_names_that_were_chosen() -> None:
