@@ -42,7 +42,7 @@ class Service(NamedTuple):
     ca_certificate: str = ""
     """It is empty unless `pgctl setup` made the cluster."""
     ca_key: str = ""
-    """Only earlier releases stored it. Otherwise the operator gives it to a rebuild."""
+    """Only earlier releases stored it. Otherwise a rebuild gets the CA from the operator."""
     scope: str = ""
     members: Mapping[str, Address] = MappingProxyType({})
     """The members' addresses, at which a rebuild checks whether the cluster still runs.

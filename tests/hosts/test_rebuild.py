@@ -66,8 +66,8 @@ def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
     drill.assert_serves(but=ALONE)
     ca_certificate = production.run("cat /etc/pgctl/ca.crt")
     assert drill.run("cat /etc/pgctl/ca.crt") != ca_certificate
-    for name, host in (("production", production), ("drill", drill)):
-        spare.run(f"cat >{name}.key", stdin=host.run("cat /etc/pgctl/ca.key").encode())
+    for name in ("ca.crt", "ca.key"):
+        spare.run(f"mkdir -p saved && cat >saved/{name}", stdin=f"{production.run(f'cat /etc/pgctl/{name}')}\n".encode())
     write_and_archive(drill, "drill")
     production.run(f"kill -CONT {archiver}")
     write_and_archive(production, "later")
@@ -86,9 +86,7 @@ def restore_production(spare):
     spare.refuses(on_terminal(f"{rebuild} --timeline 1 --take-over", "y"), "has databases of its own")
 
     log.info("a second run does not claim other data than the first one has restored")
-    rebuild += " --port 5433 --yes"
-    spare.refuses(f"{rebuild} --timeline 1 --ca-key drill.key", "not the key of the CA")
-    rebuild += " --ca-key production.key"
+    rebuild += " --port 5433 --ca-dir saved --yes"
     spare.run(
         f"env --default-signal=INT {rebuild} --timeline 1 & "
         "until test -e /var/lib/postgresql/data.pgbackrest/restored-with; do kill -0 $! || exit; sleep 0.1; done; "

@@ -374,10 +374,11 @@ def from_backup(stage, section):
     before = hosts.sql("db1", settings)
     stage.has_fault = True
     stage.may_lose_since = time.time() - section.loses
-    ca_key = hosts.run("db1", "cat /etc/pgctl/ca.key")  # production.md says to keep it in a safe place
+    saved = {name: hosts.run("db1", f"cat /etc/pgctl/{name}") for name in ("ca.crt", "ca.key")}  # as production.md asks
     on_all(lambda host: hosts.control("crash", host))
     on_all(new_host)
-    hosts.run("db1", f"cat >ca.key <<'END'\n{ca_key.strip()}\nEND")
+    for name, text in saved.items():
+        hosts.run("db1", f"mkdir -p saved && cat >saved/{name} <<'END'\n{text.strip()}\nEND")
     stage.begun = time.time()
     stage.play(section.commands)
     if (after := hosts.sql("db1", settings)) != before:

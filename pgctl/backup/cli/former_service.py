@@ -9,10 +9,12 @@ CA and the agents' passwords. Throughout, `config_text` is the text of the agent
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from pgctl.backup import former, origin, service
 from pgctl.backup.former import Destination, Document
 from pgctl.backup.service import Service
+from pgctl.cli import options as cli_options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.config import machine
@@ -35,6 +37,24 @@ PROXY_ADVICE = (
 )
 
 
+class SavedCa(NamedTuple):
+    """These are the texts of a cluster's `ca.crt` and `ca.key`."""
+
+    certificate: str
+    key: str
+
+    def __repr__(self) -> str:
+        return "SavedCa(...)"  # keeps the key out of logs
+
+
+def read_saved_ca(directory: str) -> SavedCa:
+    """Reads the CA in a copy of /etc/pgctl. Raises PgctlError."""
+    saved = SavedCa(*(cli_options.read_file(str(Path(directory, name))) for name in ("ca.crt", "ca.key")))
+    if not ca.is_key_of(saved.key, saved.certificate):
+        raise UsageError(f"ca.key and ca.crt in {directory} do not belong together", hint="Take both from one host.")
+    return saved
+
+
 class FormerService:
     """Applies the lost cluster's service to the new cluster. `FromBackup` calls the public methods in their order here.
 
@@ -46,6 +66,7 @@ class FormerService:
         self._overrides = overrides
         self._copy = copy
         self._service: Service | None = None
+        self._ca: SavedCa | None = None
         self._proxy_options = ProxyOptions()
         """The command's own proxy options. `proxies` stores them for `finish`."""
         try:
@@ -53,20 +74,23 @@ class FormerService:
         except PgctlError as error:  # an unreadable service must not prevent the restore of the data
             context.warn(error.with_hint)
         if self._service is None:
-            context.warn("the repository has no CA, and only the settings of the backup")
+            context.warn("the repository has only the settings of the backup")
 
-    def take_ca_key(self, key: str | None) -> None:
-        """Lets the new cluster keep the former CA, if the operator has given its key. Raises PgctlError."""
-        stored = self._service
-        if key is None:
-            if stored and stored.ca_certificate and not (stored.ca_key or self._copy):
-                self._context.print_message("The new cluster gets a new CA. To keep the former one, add --ca-key.")
+    def choose_ca(self, saved: SavedCa | None) -> None:
+        """Lets the new cluster keep the CA that the operator has saved, or else one that an earlier release has stored."""
+        stored = self._service or Service({})
+        if saved is None and stored.ca_key and not self._copy:
+            saved = SavedCa(stored.ca_certificate, stored.ca_key)
+        self._ca = saved
+        if not stored.ca_certificate or self._copy:
             return
-        # An older key may have been replaced because it was stolen.
-        if stored is None or not ca.is_key_of(key, stored.ca_certificate):
-            hint = "It needs /etc/pgctl/ca.key from after the last `pgctl rotate ca`. Without --ca-key a new CA is made."
-            raise UsageError("--ca-key is not the key of the CA that the repository names", hint=hint)
-        self._service = stored._replace(ca_key=key)
+        if saved is None:
+            self._context.print_message("The new cluster gets a new CA. To keep the former one, add --ca-dir.")
+        elif saved.certificate != stored.ca_certificate:
+            # This is no refusal, because the repository's may be that of a rebuild which was given up.
+            self._context.warn(
+                "the repository names another CA than --ca-dir: do not use one that `pgctl rotate` has replaced"
+            )
 
     def proxies(self, options: ProxyOptions) -> ProxyOptions:
         """Returns the options of the command with the lost cluster's proxies, as far as those are known."""
@@ -111,14 +135,13 @@ class FormerService:
 
         `shown` means that a dry run only prints the steps, so they must hold no secret.
         """
-        stored_service = self._service
         layout = hosts.LAYOUT
         if shown and isinstance(step, File) and step.path == layout.configuration:
             return (step._replace(text=configuration.without_secrets(step.text)),)
         generates_ca = isinstance(step, Generate) and layout.ca_key in step.paths
-        if generates_ca and stored_service and stored_service.ca_key and not self._copy:
-            key = File(layout.ca_key, "(secret)" if shown else stored_service.ca_key, keep=True)
-            return key, File(layout.ca_certificate, stored_service.ca_certificate, mode=0o644, keep=True)
+        if generates_ca and self._ca:
+            key = File(layout.ca_key, "(secret)" if shown else self._ca.key, keep=True)
+            return key, File(layout.ca_certificate, self._ca.certificate, mode=0o644, keep=True)
         return (step,)
 
     def finish(self, directory: Path, config_text: str) -> Sequence[str]:
@@ -180,7 +203,7 @@ class FormerService:
         """Returns the lines that tell the user what was restored, and what was not."""
         stored_service = self._service
         layout = hosts.LAYOUT
-        has_former_ca = stored_service is not None and host.text_of(layout.ca_certificate) == stored_service.ca_certificate
+        has_former_ca = self._ca is not None and host.text_of(layout.ca_certificate) == self._ca.certificate
         has_former_passwords = (
             stored_service is not None and not self._copy and _has_role_passwords(config_text, stored_service.accounts)
         )

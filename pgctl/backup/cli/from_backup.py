@@ -24,13 +24,12 @@ from typing import Any, TypeVar
 import click
 
 from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life, tuning
-from pgctl.backup.cli import enable, new_cluster, questions
-from pgctl.backup.cli.former_service import PROXY_ADVICE, FormerService
+from pgctl.backup.cli import enable, former_service, new_cluster, questions
+from pgctl.backup.cli.former_service import PROXY_ADVICE, FormerService, SavedCa
 from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
-from pgctl.cli import options as cli_options
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt, times
@@ -90,7 +89,7 @@ def options(command: F) -> F:
     """Adds the options that `take` reads."""
     command = questions.repository_options(command)
     for option in (
-        click.option("--ca-key", metavar="PATH", help="The lost cluster's ca.key, to keep its CA.  [default: a new CA]"),
+        click.option("--ca-dir", metavar="PATH", help="A copy of the lost /etc/pgctl, to keep its CA.  [default: a new CA]"),
         take_over_option,
         click.option("--copy", is_flag=True, help="Make a copy that does not disturb the old cluster, which still runs."),
         as_of_option,
@@ -116,23 +115,23 @@ def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin:
     copy = setup_options.pop("copy")
     timeline = setup_options.pop("timeline")
     take_over = setup_options.pop("take_over")
-    ca_key_path = setup_options.pop("ca_key")
+    ca_dir = setup_options.pop("ca_dir")
     if location is None:
-        if any((*repository_options, to, label, timeline, as_of_text, copy, take_over, ca_key_path)):
+        if any((*repository_options, to, label, timeline, as_of_text, copy, take_over, ca_dir)):
             raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
         return new_cluster.NewCluster(context)
     if setup_options["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
     check_intent(copy=copy, take_over=take_over)
-    if copy and ca_key_path:
-        raise UsageError("--copy and --ca-key exclude each other", hint="With that key a copy could log in to the original.")
-    ca_key = cli_options.read_file(ca_key_path) if ca_key_path else None
+    if copy and ca_dir:
+        raise UsageError("--copy and --ca-dir exclude each other", hint="With that CA a copy could log in to the original.")
+    saved_ca = former_service.read_saved_ca(ca_dir) if ca_dir else None
     target = times.parse_past(to, context.local_time())
     as_of_time = times.parse_past(as_of_text, context.local_time())
     # With --copy or --as-of the new cluster never writes to the repository, so temporary credentials will do.
     source = read_repository(location, repository_options, needs_permanent_keys=not (copy or as_of_time))
     source = repository_as_of(source, as_of_time)
-    return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over, ca_key=ca_key)
+    return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over, saved_ca=saved_ca)
 
 
 def check_intent(*, copy: bool, take_over: bool) -> None:
@@ -292,7 +291,7 @@ class FromBackup(Origin):
         *,
         copy: bool,
         take_over: bool,
-        ca_key: str | None = None,
+        saved_ca: SavedCa | None = None,
     ) -> None:
         self._context = context
         self._repository = source
@@ -301,7 +300,7 @@ class FromBackup(Origin):
         self._copy = copy
         self._timeline = timeline
         self._take_over = take_over
-        self._ca_key = ca_key
+        self._saved_ca = saved_ca
         self._continues_in_repository = not copy and kinds.AS_OF_OPTION not in source.options
         """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
         self._old_cluster = OldCluster(context, source)
@@ -328,8 +327,7 @@ class FromBackup(Origin):
         self._former_service = FormerService(
             context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy
         )
-        if is_first_run or self._ca_key is not None:
-            self._former_service.take_ca_key(self._ca_key)
+        self._former_service.choose_ca(self._saved_ca)
         self._set_version_and_name(options, is_first_run=is_first_run)
         self._needs_old_cluster_gone = is_first_run and not self._copy and not self._take_over
         if self._needs_old_cluster_gone:

@@ -58,6 +58,14 @@ def test_what_this_format_was_written_as_still_opens():
     assert service.unseal(FIXED, "open sesame") == Service({"ttl": 9}, {}, "CRT", "KEY")
 
 
+def test_nothing_is_stored_with_which_a_staging_host_could_change_the_cluster():
+    admin, reader = (SimpleNamespace(username=name, password=f"{name}'s") for name in ("admin", "reader"))
+    rest = SimpleNamespace(administrator=admin, operator=admin, reader=reader)
+    own = SimpleNamespace(rest=rest, postgres=SimpleNamespace(local={}, superuser=admin, replication=admin))
+    stored = service.from_configuration({}, own, "CRT")
+    assert "admin" not in service.dump(stored) and stored.accounts["restapi.reader"]["password"] == "reader's"
+
+
 def test_a_restored_cluster_has_the_last_settings_but_those_of_the_lost_hosts():
     new = former.restored_settings(LOST, Destination(OWN, 8 * GB))
     assert new == {

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from pgctl.backup import service
-from pgctl.backup.cli.former_service import FormerService
+from pgctl.backup.cli.former_service import FormerService, SavedCa, read_saved_ca
 from pgctl.cli.changes.outbox import Outbox
 from pgctl.config.layout import Layout
 from pgctl.dcs.store import Applied
@@ -40,7 +40,7 @@ def restore(tmp_path, monkeypatch):
     monkeypatch.setattr(proxies, "check", lambda wanted: None)
     (tmp_path / "former-patroni.dynamic.json").write_text(json.dumps(SETTINGS | {"ttl": 25}))
 
-    def run(*, stored=EARLIER, copy=False, wanted=None, ca_key=None):
+    def run(*, stored=EARLIER, copy=False, wanted=None, saved_ca=None):
         context = Mock(**{"clock.now.return_value": 0, "deadline.return_value": 1})
         context.outbox = Outbox(lambda: 60.0)
         context.seconds_until_timeout.return_value = 60.0
@@ -48,7 +48,7 @@ def restore(tmp_path, monkeypatch):
         write.return_value = Mock(spec=Applied)
         sealed = service.seal(stored, "p") if stored else ""
         former = FormerService(context, sealed, "p", {}, copy=copy)
-        former.take_ca_key(ca_key)
+        former.choose_ca(saved_ca)
         former.proxies(wanted or ProxyOptions())
         member = configuration.Member("prod", "db1", "192.0.2.1", 5432, "/d", "/b")
         text = former.configure(configuration.agent_file(member, layout, lambda: "fresh"))
@@ -67,18 +67,26 @@ def test_the_service_comes_back_on_this_host(restore):
     assert report.startswith("Restored: the data, the last settings, the alerts, the CA, all passwords.")
 
 
-def test_the_former_ca_comes_back_only_with_its_key(restore, tmp_path):
+@pytest.mark.parametrize("in_repository", ["CRT", "that of a rebuild which was given up", None])
+def test_the_ca_that_the_operator_has_saved_comes_back(restore, in_repository):
+    stored = in_repository and service.Service(SETTINGS, ca_certificate=in_repository)
+    _, key, _, report = restore(stored=stored, saved_ca=SavedCa("CRT", "SAVED"))
+    assert key == "SAVED" and "the CA, the applications' passwords." in report
+
+
+def test_the_repository_alone_gives_a_new_ca_and_new_passwords(restore):
+    _, key, _, report = restore(stored=service.Service(SETTINGS, ca_certificate="CRT"))
+    assert "PRIVATE KEY" in key and "- the CA" in report and "- the agents' passwords" in report
+
+
+def test_a_saved_key_must_belong_to_its_certificate(tmp_path):
     key, certificate = x509.new_ca(0, 1)
-    stored = service.Service(SETTINGS, ca_certificate=certificate)
-    for wrong_key, repository in ((x509.new_ca(0, 1)[0], stored), (key, service.Service(SETTINGS)), (key, None)):
-        with pytest.raises(UsageError, match="not the key of the CA"):
-            restore(stored=repository, ca_key=wrong_key)
-    _, new_key, _, report = restore(stored=stored)
-    assert new_key != key and "- the CA" in report and "- the agents' passwords" in report
-    for name in ("ca.key", "ca.crt"):
-        (tmp_path / name).unlink()
-    _, kept_key, _, report = restore(stored=stored, ca_key=key)
-    assert kept_key == key and "the alerts, the CA, the applications' passwords." in report
+    (tmp_path / "ca.crt").write_text(certificate)
+    (tmp_path / "ca.key").write_text(key)
+    assert read_saved_ca(str(tmp_path)) == (certificate, key)
+    (tmp_path / "ca.key").write_text(x509.new_ca(0, 1)[0])
+    with pytest.raises(UsageError, match="do not belong together"):
+        read_saved_ca(str(tmp_path))
 
 
 def test_a_copy_takes_neither_address_nor_ca_nor_alerts(restore):
