@@ -67,6 +67,8 @@ its agent seem gone.
 """
 _PROMOTION_WITHIN = 0.5
 """A health check for the primary waits this many seconds for a promotion, which is less than a load balancer's timeout."""
+_COMPARISON_WITHIN = 1.0
+"""A health check of a standby that has just opened waits this many seconds for its comparison with the leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +209,11 @@ class RequestHandler:
             with suppress(Refused):  # the answer then has the last findings
                 yield from self._run_in_lane(Lane.CATALOGS, self._published_state.renew_observations, _REFRESH_WITHIN)
         if request.asks_for_primary and not is_held:
-            yield from self._wait_for_start_or_promotion()
+            # The server accepts writes before a cycle has seen the end of its start or promotion.
+            yield from self._wait_while(_is_becoming_primary, _PROMOTION_WITHIN)
+        elif request.role_check and not is_held:
+            # The member key already says "running", and a client that has read it expects the check to pass.
+            yield from self._wait_while(self._published_state.awaits_comparison, _COMPARISON_WITHIN)
         if request.endpoint == schema.OVERVIEW:
             with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
                 yield from self._run_in_lane(Lane.DCS_POLL, self._published_state.renew_dcs_poll, _REFRESH_WITHIN)
@@ -269,13 +275,13 @@ class RequestHandler:
         yield from self._renew_positions(freshness.MAX_POSITIONS_AGE)
         return (yield from self._run_in_lane(Lane.DOCUMENTS, partial(self._metrics.reply_newer_than, self.clock.now())))
 
-    def _wait_for_start_or_promotion(self) -> Steps[None]:
-        """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
+    def _wait_while(self, holds: Callable[[View], bool], longest: float) -> Steps[None]:
+        """Waits while a condition holds of the published view, for `longest` seconds at most."""
         state = self._published_state
-        until = Instant(self.clock.now() + _PROMOTION_WITHIN)
+        until = Instant(self.clock.now() + longest)
         edition = state.edition  # this token changes whenever a new state is published
         with suppress(TimeoutError):
-            while _is_becoming_primary(state.last_view):
+            while holds(state.last_view):
                 edition = yield from waits.delivery(partial(state.after_edition, edition), until)
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:

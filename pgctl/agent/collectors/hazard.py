@@ -146,7 +146,7 @@ class FirstComparison:
     def is_awaited(self, view: View) -> bool:
         """Returns whether an attempt is due. None is made while the probe has trouble, as under overload."""
         is_new_standby = view.server.phase is Phase.STANDBY and incarnation(view) not in (None, self._attempted_for)
-        return is_new_standby and not any(view.server.probe)
+        return is_new_standby and not view.leads and not any(view.server.probe)
 
     def _run(self) -> None:
         view = self._services.published_state.last_view
@@ -155,6 +155,7 @@ class FirstComparison:
                 self._compare(view)
             finally:
                 self._attempted_for = incarnation(view)
+                self._services.published_state.note_comparison()
 
     def _compare(self, view: View) -> None:
         self._databases.read_collations(view)

@@ -175,6 +175,10 @@ class PublishedState:
         self._promoted_at = now
         self._begin_edition()
 
+    def note_comparison(self) -> None:
+        """Publishes that `awaits_comparison` has ended, for the health checks that wait."""
+        self._begin_edition()
+
     def after_edition(self, edition: object, deliver: Callable[[object], None]) -> None:
         """Calls `deliver` with the new edition once `edition` has been replaced. The call may come from any thread."""
         self._edition_waiters.append(deliver)

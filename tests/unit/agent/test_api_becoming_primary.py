@@ -97,6 +97,21 @@ def test_a_held_check_learns_of_a_promotion_before_a_cycle_has_seen_it(services)
     assert passed_checks(services) == ["/primary"]
 
 
+@pytest.mark.parametrize("query", ["", "?wait=20s"])
+def test_a_check_of_a_new_standby_waits_for_its_comparison(services, query):
+    publish(services, snapshots.standby())
+    awaited = [True]
+    services.published_state.awaits_comparison = lambda _: bool(awaited)
+    handler = RequestHandler(ApiOptions.of(RestSection()), services)
+    steps = handler.answer(routes.parse_request("OPTIONS", f"/replica{query}"), Requester("127.0.0.1"), "DOWN")
+    resumed = []
+    next(steps).begin(lambda: resumed.append(True))
+    assert passed_checks(services) == [] and not resumed
+    awaited.clear()
+    services.published_state.note_comparison()
+    assert resumed and status(steps.__next__) == 200
+
+
 def test_a_promotion_counts_only_with_the_lease_and_until_a_later_view(services):
     publish(services, snapshots.standby(), Promote())
     services.published_state.note_promotion(services.clock.now())
