@@ -55,11 +55,9 @@ def unblock_archiver(instance: Instance, backlog: Backlog) -> None:
 
     Raises ServerError.
     """
-    ready_files = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
-    if not ready_files or not archive_command(instance):
-        return
-    for path in ready_files:
-        files.remove_if_there(path)
+    ready = [name for name in backlog.held if status_file(instance, name, "ready").exists()]
+    if ready and archive_command(instance):
+        archive_backlog.remove_marks(instance, ready, "ready")
         wake_archiver(instance)
 
 
@@ -101,8 +99,7 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
         remaining = []
         lacking_before = ""
         missing = ""
-    for name in set(held) - set(remaining):
-        _mark_done(instance, name)
+    archive_backlog.mark_done(instance, set(held) - set(remaining))
     return Backlog(
         backlog.timeline, held=tuple(remaining), before=lacking_before, missing="" if tolerates_failure else missing
     )
@@ -142,11 +139,11 @@ def _find_unarchived(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
     for name in reversed(held):
         if in_a_row >= _ENOUGH_IN_A_ROW or _is_archived(fetcher, name):
             in_a_row += 1
-            _mark_done(fetcher.instance, name)
         else:
-            lacking = [name, *lacking]
+            lacking.append(name)
             in_a_row = 0
-    return lacking
+    archive_backlog.mark_done(fetcher.instance, set(held) - set(lacking))
+    return lacking[::-1]
 
 
 def _is_archived(fetcher: Fetcher, name: str) -> bool:
@@ -177,16 +174,11 @@ def _try_archiving(instance: Instance, name: str) -> bool:
     try:
         accepted = archive.run_command(instance, command, name) == 0
         if accepted:
-            _mark_done(instance, name)
+            archive_backlog.mark_done(instance, [name])
         return accepted
     finally:
         files.remove_if_there(ready)
         wake_archiver(instance)  # which may have taken the file too
-
-
-def _mark_done(instance: Instance, name: str) -> None:
-    files.write(status_file(instance, name, "done"), "")
-    files.remove_if_there(status_file(instance, name, "ready"))
 
 
 def _has_backup_after(instance: Instance, segment: str) -> bool:
@@ -209,7 +201,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     name = continuity.history_name(timeline)
     if status_file(instance, name, "ready").exists() and not status_file(instance, name, "done").exists():
         return False
-    _mark_done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
+    archive_backlog.mark_done(instance, [name])  # so that a `.ready` beside it is known as the agent's, if that is killed
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         is_archived = bool(fetcher.command) and fetcher.history(timeline) is not None
         # Without a restore_command the archive could not be asked, so a refusal counts as a duplicate.
@@ -237,5 +229,5 @@ def archive_segments(instance: Instance, names: Sequence[str]) -> bool:
             is_archived = bool(fetcher.command) and _is_archived(fetcher, name)
             if not is_archived and (not command or archive.run_command(instance, command, name) != 0):
                 return False
-            _mark_done(instance, name)
+            archive_backlog.mark_done(instance, [name])
     return True

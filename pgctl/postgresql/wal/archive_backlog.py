@@ -11,7 +11,9 @@ Source: PostgreSQL 15, xlogarchive.c (XLogArchiveCheckDone), walreceiver.c.
 """
 
 import logging
-from collections.abc import Iterator
+import math
+from bisect import bisect_right
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,6 +29,9 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
+HELD_BEFORE_PROMOTION = 256
+"""Writes wait while so many segments are held at most. The others follow once the server is open."""
+
 
 class Backlog(NamedTuple):
     """Holds what is left to archive since the promotion to `timeline`. It is stored in pg_wal, which no clone copies."""
@@ -35,7 +40,7 @@ class Backlog(NamedTuple):
     held: tuple[str, ...] = ()
     """The segments here that are not known to be in the archive, oldest first."""
     before: str = ""
-    """The newest inherited segment that is no longer in pg_wal. It is emptied once the archive is known to have that one."""
+    """The newest inherited segment before those. It is emptied once the archive is known to have that one."""
     missing: str = ""
     """The newest segment that the archive lacks, and that could not be archived."""
 
@@ -66,6 +71,25 @@ def status_file(instance: Instance, name: str, state: str) -> Path:
     return instance.wal_dir / "archive_status" / f"{name}.{state}"
 
 
+def remove_marks(instance: Instance, names: Collection[str], state: str) -> None:
+    """Removes these files' marks, and syncs their directory once. Raises ServerError."""
+    directory = instance.wal_dir / "archive_status"
+    with files.writing(directory):
+        for name in names:
+            status_file(instance, name, state).unlink(missing_ok=True)
+        if names:
+            files.sync_directory(directory)
+
+
+def mark_done(instance: Instance, names: Collection[str]) -> None:
+    """Marks these files as archived, so that PostgreSQL may recycle them. Raises ServerError."""
+    mode = files.default_file_mode(instance.wal_dir)
+    with files.writing(instance.wal_dir / "archive_status"):
+        for name in names:
+            status_file(instance, name, "done").touch(mode)
+    remove_marks(instance, names, "ready")
+
+
 def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     """Yields the names of the complete segments of the ancestor timelines in this history, newest first."""
     if not size:
@@ -73,21 +97,22 @@ def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     switches = timelines.with_ordered_switches(history).switches
     if not switches:
         return
-    last_complete_number = switches[-1].lsn // size - 1  # the segment before the one with the last switch
-    for number in range(last_complete_number, 0, -1):  # a cluster's first segment has the number 1
+    switch_numbers = [switch.lsn // size for switch in switches]
+    for number in range(switch_numbers[-1] - 1, 0, -1):  # a cluster's first segment has the number 1
         # A segment belongs to the oldest timeline that ended in a later segment.
-        timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
+        timeline = switches[bisect_right(switch_numbers, number)].timeline
         yield segments.name_of(timeline, Lsn(number * size), size)
 
 
 def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
     """Keeps checkpoints from removing what a standby with WAL up to `lsn` will inherit on `timeline`.
 
-    A promotion begins a checkpoint, which on an idle server removes segments within milliseconds.
+    A promotion begins a checkpoint, which on an idle server removes segments within milliseconds. Only the newest are held
+    here. If there are more, either something else keeps them, or that checkpoint has much to write before it removes any.
     """
     history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1)
     if history is not None:
-        _hold(instance, TimelineHistory(timeline, (*history.switches, Switch(history.timeline, lsn))))
+        _hold(instance, TimelineHistory(timeline, (*history.switches, Switch(history.timeline, lsn))), HELD_BEFORE_PROMOTION)
 
 
 def hold(instance: Instance, timeline: int) -> None:
@@ -106,22 +131,21 @@ def hold(instance: Instance, timeline: int) -> None:
         _hold(instance, history)
 
 
-def _hold(instance: Instance, history: TimelineHistory) -> None:
-    """Stores the inherited segments as the backlog, and removes their `.done` marks. A failure is only logged."""
+def _hold(instance: Instance, history: TimelineHistory, limit: float = math.inf) -> None:
+    """Stores the newest inherited segments as the backlog, and removes their `.done` marks. A failure is only logged."""
     try:
-        present = set(segments.names(instance))
         held: list[str] = []
-        newest_absent = ""
+        before = ""
         held_earlier = set(read(instance.data_dir).held)
-        for name in inherited_segments(history, segments.size(instance)):
-            if name not in present:
-                newest_absent = name
+        for count, name in enumerate(inherited_segments(history, segments.size(instance))):
+            # The limit must not drop what is held since an earlier promotion.
+            if (count >= limit and not held_earlier) or not (instance.wal_dir / name).exists():
+                before = name
                 break
             # A segment marked `ready` is left to the archiver, unless a checkpoint has set that mark while it was held.
             if name in held_earlier or not status_file(instance, name, "ready").exists():
                 held.append(name)
-        write(instance.data_dir, Backlog(history.timeline, held=tuple(reversed(held)), before=newest_absent))
-        for name in held:
-            files.remove_if_there(status_file(instance, name, "done"))
-    except ServerError as error:
+        write(instance.data_dir, Backlog(history.timeline, held=tuple(reversed(held)), before=before))
+        remove_marks(instance, held, "done")
+    except (ServerError, OSError) as error:
         log.warning("WAL that the former primary has not archived may never be: %s", error)

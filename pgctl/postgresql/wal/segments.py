@@ -10,7 +10,7 @@ Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
 import os
 import re
 from contextlib import suppress
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 
 from pgctl.model.wal.lsns import Lsn
@@ -20,6 +20,7 @@ from pgctl.postgresql.wal import timeline_history
 
 _NAME = re.compile(r"[0-9A-F]{24}")
 _BYTES_PER_LOG_ID = 1 << 32
+_SEGMENTS_TO_MEASURE = 8
 
 
 def is_name(name: str) -> bool:
@@ -39,11 +40,13 @@ def names(instance: Instance) -> list[str]:
 
 
 def size(instance: Instance) -> int:
-    """Returns the size of a segment, or 0 if there is none. A segment has its full size from the beginning."""
-    for name in names(instance):
-        with suppress(OSError):  # it was recycled just now
-            return (instance.wal_dir / name).stat().st_size
-    return 0
+    """Returns the size of a segment, or 0 if there is none. It looks at a few, because a power cut may leave one short."""
+    sizes = [0]
+    with suppress(OSError), os.scandir(instance.wal_dir) as entries:
+        for segment in islice((entry for entry in entries if is_name(entry.name)), _SEGMENTS_TO_MEASURE):
+            with suppress(OSError):  # it was recycled just now
+                sizes.append(segment.stat().st_size)
+    return max(sizes)
 
 
 def last_write(instance: Instance) -> float | None:
@@ -78,7 +81,10 @@ def start_of(name: str, size: int) -> Lsn:
 
 def timelines_with(instance: Instance, ending: str = "") -> list[int]:
     """Returns the timelines that have a segment here whose name has this ending, in ascending order."""
-    return sorted({int(name[:8], 16) for name in names(instance) if name.endswith(ending)})
+    with suppress(OSError):
+        prefixes = {name[:8] for name in os.listdir(instance.wal_dir) if name.endswith(ending) and is_name(name)}
+        return sorted(int(prefix, 16) for prefix in prefixes)
+    return []
 
 
 def newest_timeline(instance: Instance) -> int | None:

@@ -8,7 +8,7 @@ from pgctl.backup.agent.archive_watch import ArchiveCompleter, with_archive_hole
 from pgctl.backup.postgresql import archive_holes
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.postgresql import pg_options
+from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive_backlog
 from pgctl.primitives.clock import SystemClock
@@ -165,3 +165,24 @@ def test_a_history_file_that_was_discarded_reaches_the_archive(tmp_path, restore
     (server.archive / HISTORY).unlink()
     server.rounds(1)
     assert (server.archive / HISTORY).exists() and not list(server.status.glob("*.ready"))
+
+
+def test_writes_wait_for_no_more_work_however_many_segments_are_kept(tmp_path, monkeypatch):
+    kept = 4 * archive_backlog.HELD_BEFORE_PROMOTION
+    server = Promoted(tmp_path, REFUSES, here=(), archived=range(1, kept - 2))
+    for number in range(1, kept):
+        (server.wal / name(number)).write_bytes(b"x" * SIZE)
+        (server.status / f"{name(number)}.done").touch()
+    (server.wal / name(9, 2)).unlink()
+    synced = []
+    monkeypatch.setattr(files, "sync_directory", synced.append)
+
+    archive_backlog.hold_before_promotion(server.instance, 2, kept * SIZE + 40)
+    assert server.marked("done") == list(range(1, kept - archive_backlog.HELD_BEFORE_PROMOTION))
+    for directory in (server.wal, server.archive):
+        (directory / HISTORY).write_text(f"1\t0/{kept * SIZE + 40:X}\tno recovery target specified\n")
+    archive_backlog.hold(server.instance, 2)
+    assert server.marked("done") == []
+    server.rounds()
+    assert server.archived == server.marked("done") == list(range(1, kept))
+    assert len(synced) < kept / 20
