@@ -333,6 +333,16 @@ class MemberClient:
                 trials_left[status.name] = report.trials_left
         return tuple(statuses.values())
 
+    def after_trials_for_promotion(
+        self, members: Sequence[Member], *, budget: Seconds, longest: float
+    ) -> tuple[PeerStatus, ...]:
+        """Returns the statuses after routine trials. Only a member that still has untried databases then tries all."""
+        deadline = self._clock.now() + longest
+        statuses = {each.name: each for each in self.after_trials(members, budget=budget, longest=longest, is_routine=True)}
+        with_untried = [member for member in members if statuses[member.name].report.untried_databases]
+        later = self.after_trials(with_untried, budget=budget, longest=deadline - self._clock.now())
+        return tuple((statuses | {status.name: status for status in later}).values())
+
     def listens(self, conn_url: str, timeout: Seconds) -> bool:
         """Returns whether the member's PostgreSQL answers an SSLRequest. No session is opened."""
         address = addresses.host_port(conn_url)

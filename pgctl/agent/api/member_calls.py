@@ -55,6 +55,6 @@ def require_candidate_trials(services: SharedServices, switchover: FailoverReque
     standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
     candidates = [member for member in standbys if switchover.candidate in (None, member.name)]
     client = services.client if switchover.candidate else services.client.waiting_once()
-    answers = client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN)
+    answers = client.after_trials_for_promotion(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN)
     if (why := hazards.why_not_judged(switchover, answers)) is not None:
         raise Refused(412, f"switchover is not possible: {why}; try again")

@@ -3,6 +3,9 @@
 A *trial* opens a session in a database, and checks that it could be used after a promotion. A server may have thousands of
 databases, so each *round* tries only a few of them, and a *rotation* of many rounds visits them all.
 
+What changes on a host, such as a library or a collation, concerns every database that uses it. So a round for a request also
+tries one database for each of those, and a switchover need not wait for all.
+
 A trial is *inconclusive* if it meets a transient error; the database's last result then stays. It is *skipped* if it fails
 for a reason that concerns only the agent's own session.
 """
@@ -19,7 +22,7 @@ from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
 _DATABASES_PER_ROUND = 10
-"""A round opens a session in at most this many databases besides the agent's own, unless all are requested."""
+"""A round tries at most this many databases besides the agent's own, unless a request or the rotation needs more."""
 _ROUNDS_PER_ROTATION = 50
 """The trials of all databases are spread over up to this many rounds, as each login may leave lines in the server's log."""
 _RESULT_LIFETIME = 3600.0
@@ -37,7 +40,9 @@ class DatabaseTrials:
     def __init__(self, on_progress: Callable[[], None] = lambda: None) -> None:
         self._on_progress = on_progress
         self.databases: Mapping[str, MemberReport] = {}
-        """What was read in each database."""
+        """What was read in each database, the latest reading last."""
+        self._needs: dict[str, frozenset[str]] = {}
+        """The libraries and collations that each database needed at its last trial."""
         self._failures_by_database: Mapping[str, tuple[FailedTrial, ...]] = {}
         self._tried_at: dict[str, float] = {}
         """When each database was last tried. It is minus infinity for one that never was, so that it sorts first."""
@@ -71,7 +76,7 @@ class DatabaseTrials:
         self._on_progress()
 
     def request_some(self) -> None:
-        """Makes the next round try as many databases as one round may."""
+        """Makes the next round try as many databases as one round may, and one for each library and collation."""
         self._is_routine_round_requested = True
 
     def _tried_before(self, moment: float) -> set[str]:
@@ -101,7 +106,9 @@ class DatabaseTrials:
 
     def _track_databases(self, names: tuple[str, ...]) -> None:
         """Forgets the databases that were dropped, and notes new ones as untried."""
-        self.databases = {name: self.databases[name] for name in names if name in self.databases}
+        existing = set(names)
+        self.databases = {name: report for name, report in self.databases.items() if name in existing}
+        self._needs = {name: needs for name, needs in self._needs.items() if name in existing}
         failures = self._failures_by_database
         self._failures_by_database = {name: failures[name] for name in names if failures.get(name)}
         self.untried = frozenset(name for name in names if name in self.untried or name not in self._tried_at)
@@ -114,7 +121,12 @@ class DatabaseTrials:
             return oldest_first
         agent_database = instance.section.database
         others = [name for name in oldest_first if name != agent_database]
-        due = {*self._by_urgency(others)[:_DATABASES_PER_ROUND], agent_database}
+        count = max(_DATABASES_PER_ROUND, math.ceil(len(others) / _ROUNDS_PER_ROTATION))
+        due = {*self._by_urgency(others)[:count], agent_database}
+        if self._is_routine_round_requested:
+            # A database that is due anyway comes last, so that it stands for all that it needs.
+            by_preference = sorted(self._needs, key=lambda name: name in due)
+            due.update({need: name for name in by_preference for need in self._needs[name]}.values())
         return [name for name in oldest_first if name in due]
 
     def _by_urgency(self, oldest_first: list[str]) -> list[str]:
@@ -133,12 +145,13 @@ class DatabaseTrials:
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
         """Runs one trial, and keeps its failures and what it has read. Raises ServerError if it is inconclusive."""
-        report, raw_failures = trials.try_database(instance, name, session)
+        report, raw_failures, libraries = trials.try_database(instance, name, session)
         if raw_failures or name in self._failures_by_database:
             failures = tuple(without_secrets(instance, failure) for failure in raw_failures)
             self._failures_by_database = {**self._failures_by_database, name: failures}
         if report is not None:
-            self.databases = {**self.databases, name: report}
+            self.databases = {other: read for other, read in self.databases.items() if other != name} | {name: report}
+            self._needs[name] = frozenset((*libraries, *(report.collations or ())))
 
 
 def without_secrets(instance: Instance, failure: FailedTrial) -> FailedTrial:

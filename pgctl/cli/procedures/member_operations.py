@@ -106,8 +106,9 @@ def ask_status_after_trials(context: CommandContext, members: Sequence[Member]) 
     """Returns these members' statuses after new *trials*: tests of the databases and logins that a new primary needs."""
     context.print_status("waiting for the members to try their databases")
     # This begins the trials. A silent member then costs this short wait, and not the long one for their end.
-    ask_status(context, members, schema.with_trials(_FIRST_TRIALS_WAIT))
-    return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
+    ask_status(context, members, schema.with_trials(_FIRST_TRIALS_WAIT, is_routine=True))
+    budget = context.budget(_TRIALS_TIMEOUT)
+    return context.client.after_trials_for_promotion(members, budget=budget, longest=context.budget(LONGEST))
 
 
 def explain(context: CommandContext, *members: Member) -> list[Explanation]:

@@ -6,9 +6,10 @@ Each function returns what has failed. It raises ServerError if the outcome is u
 starting or stopping.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server import own_sessions
@@ -44,13 +45,17 @@ _LIBRARY_PATHS = "SELECT setting, current_setting('dynamic_library_path') FROM p
 _EXPIRED_ROLES = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
 
 
-def try_database(
-    instance: Instance, name: str, session: Connection | None = None
-) -> tuple[MemberReport | None, tuple[FailedTrial, ...]]:
-    """Opens a session in a database, unless the caller passes one, and checks that the libraries it needs are installed.
+class TriedDatabase(NamedTuple):
+    """This is the result of the trial of one database."""
 
-    Returns what `observations.read_database` reads, or None if the database cannot be read, and the failures.
-    """
+    report: MemberReport | None = None
+    """This is what `observations.read_database` reads, or None if the database cannot be read."""
+    failures: tuple[FailedTrial, ...] = ()
+    libraries: tuple[str, ...] = ()
+
+
+def try_database(instance: Instance, name: str, session: Connection | None = None) -> TriedDatabase:
+    """Opens a session in a database, unless the caller passes one, and checks that the libraries it needs are installed."""
     deadline = instance.after(_DATABASE_TIMEOUT)
     try:
         with ExitStack() as stack:
@@ -58,20 +63,23 @@ def try_database(
                 connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_TIMEOUT)
             )
             report = observations.read_database(conn, deadline)
-            return report, tuple(_missing_libraries(instance, conn, name, deadline))
+            libraries = tuple(str(library) for (library,) in conn.rows(_LIBRARIES, None, deadline))
+            return TriedDatabase(report, tuple(_missing_libraries(conn, name, libraries, deadline)), libraries)
     except (SessionRefused, QueryFailed) as error:
         if error.sqlstate.startswith(_DATABASE_GONE):
-            return None, ()
+            return TriedDatabase()
         if error.sqlstate.startswith(_TRANSIENT):
             raise
         # If only the agent is kept out, the database may be fine for clients, so the trial counts as skipped.
         trial = Trial.SKIPPED if error.sqlstate.startswith(_ONLY_AGENT_AFFECTED) else Trial.DATABASE
-        return None, (FailedTrial(trial, target=name, message=_error_text(error), sqlstate=error.sqlstate),)
+        failure = FailedTrial(trial, target=name, message=_error_text(error), sqlstate=error.sqlstate)
+        return TriedDatabase(failures=(failure,))
 
 
-def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[FailedTrial]:
+def _missing_libraries(
+    conn: Connection, database: str, libraries: Sequence[str], deadline: Instant
+) -> Iterator[FailedTrial]:
     """Yields a failure for each library that the database needs, and that is not installed on this host."""
-    libraries = [str(name) for (name,) in conn.rows(_LIBRARIES, None, deadline)]
     if not libraries:
         return
     library_dir, path = conn.row(_LIBRARY_PATHS, None, deadline)

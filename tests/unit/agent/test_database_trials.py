@@ -23,17 +23,21 @@ class Server:
         self.runner = DatabaseTrials()
         self.busy = ()
         self.broken = ()
+        self.libraries = {}
+        self.collations = {}
 
     def try_database(self, instance, name, _session):
         self.visited.append(name)
         instance.clock.sleep(0.01)
         if name in self.busy:
             raise ServerError("too many clients")
-        return MemberReport(), (FailedTrial(Trial.DATABASE, name, "no locale"),) * (name in self.broken)
+        failures = (FailedTrial(Trial.DATABASE, name, "no locale"),) * (name in self.broken)
+        report = MemberReport(collations=self.collations.get(name))
+        return trials.TriedDatabase(report, failures, ("plpgsql", *self.libraries.get(name, ())))
 
-    def round(self):
+    def round(self, names=NAMES):
         self.visited = []
-        self.runner.try_databases(self.instance, NAMES, None)
+        self.runner.try_databases(self.instance, names, None)
         return self.visited
 
 
@@ -49,9 +53,28 @@ def test_new_databases_are_tried_ten_at_a_time_and_are_unknown_until_then(server
     for left in range(290, -1, -10):
         if is_requested:
             server.runner.request_some()
-        assert (len(server.round()), len(server.runner.untried)) == (10, left)
+        for_plpgsql = is_requested and left < 290
+        assert (len(server.round()), len(server.runner.untried)) == (10 + for_plpgsql, left)
     server.instance.clock.sleep(3601)
     assert (len(server.round()), len(server.runner.untried)) == (10, 290)
+
+
+def test_a_routine_request_tries_one_database_for_each_library_and_collation(server):
+    server.libraries = dict.fromkeys(NAMES[90:101], ("postgis",))
+    server.collations = {"db200": {"de_DE": "2.41"}}
+    server.runner.request_all(0)
+    server.round()
+    server.runner.request_some()
+    assert server.round() == [*NAMES[:10], "db100", "db200"]
+
+
+def test_a_thousand_databases_keep_a_result_without_any_request(server):
+    names = tuple(f"tenant{number}" for number in range(1000))
+    server.runner.request_all(0)
+    for _ in range(120):
+        server.round(names)
+        assert not server.runner.untried
+        server.instance.clock.sleep(60)
 
 
 def test_failing_databases_stay_within_the_budget_and_starve_no_others(server):
