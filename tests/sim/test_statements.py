@@ -52,6 +52,12 @@ def test_a_planted_bug_is_found(monkeypatch, invariant, acts, place, bug):
     assert invariant in {finding.invariant for finding in run(1, plan).violations}
 
 
+def test_a_saved_copy_is_not_the_slot():
+    acts = (Act(15.0, "batch job", LEADER, 30.0, number=14.0), Act(20.0, "lose host", LEADER, 20.0))
+    outcome = run(1, Plan(5.0, "", acts, Mode.LOGICAL, questions=1))
+    assert not outcome.violations and "logical slot feed is lost, unless" in str(outcome.record.events[-1])
+
+
 def test_a_lost_logical_slot_excuses_no_other_doubt(monkeypatch):
     maintain = logical_model.maintain
     monkeypatch.setattr(logical_model, "maintain", lambda *given, hears_leader: maintain(*given, hears_leader=False))

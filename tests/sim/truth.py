@@ -8,6 +8,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import drains
 from tests.sim import recovery_model, stored
 from tests.sim.agent import LOOP
+from tests.sim.logical_model import FEED
 from tests.sim.postgres_model import RECORD, Server
 from tests.sim.record import LeaseEndedEarly
 from tests.sim.record_statements import BEHIND, MemberTruth, Truth
@@ -79,7 +80,7 @@ class TruthLog:
             reaches_dcs=node.reaches_dcs,
             has_key=f"members/{node.name}" in world.shared_store.rows,
             loop_hangs=node.alive and world.now < node.agent.process.held_until.get(LOOP, 0.0),
-            has_logical_slot=bool(server.logical),
+            has_logical_slot=FEED in server.logical,
             has_job=node.alive and node.agent.services.jobs.running is not None,
             is_drained=marks is not None and node.name in drains.read(marks.value),
             is_restored=bool(recovery_model.target_of(node)),
