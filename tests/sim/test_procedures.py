@@ -17,7 +17,7 @@ from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.plans import busy_plan, work
 from tests.sim.procedures import fixes_in
-from tests.sim.record_procedures import ChangeTried, Ran
+from tests.sim.record_procedures import ChangeTried, Ran, StoppedOnRequest
 from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
@@ -233,11 +233,24 @@ def test_recover_warns_of_a_member_that_cannot_learn_of_it():
     assert first_run.code == 0 and "warning: c does not report to the DCS" in first_run.output
 
 
-def test_a_reinit_under_patroni_ends_only_when_a_cascading_standby_has_returned():
-    act = Act(2.0, "pgctl reinit MEMBER --wait", "synchronous", 20.0, pause=3.0)
+@pytest.mark.parametrize("kind", ["pgctl reinit MEMBER --wait", "pgctl restart MEMBER"])
+def test_a_command_under_patroni_ends_only_when_a_cascading_standby_has_returned(kind):
+    act = Act(2.0, kind, "synchronous", 20.0, pause=3.0)
     plan = Plan(9.0, "", (act,), Mode.SYNCHRONOUS, after=0.0, beside=(Mode.FAILSAFE,), first="a", failover_on_crash=True)
     patroni = tuple((name, "4.1.0") for name in "abc")
-    assert codes(play(replace(plan, tags=(("c", "replicatefrom", "b"),), patroni=patroni), 50000490)) == [("reinit", 0)]
+    events = play(replace(plan, tags=(("c", "replicatefrom", "b"),), patroni=patroni), 50000490)
+    (ran,) = (each for each in events if isinstance(each, Ran))
+    assert ran.code == 0 and ran.at - ran.requests[-1].sent_at > 2 * ran.effects["sim"].before.loop_wait
+
+
+def test_a_scheduled_restart_announces_the_second_turn_of_a_standby():
+    acts = (
+        Act(1.5, "lower a limit", "other", 1.0),
+        Act(2.5, "change a size", "other", 1.0),
+        Act(10.0, "pgctl restart", "other", 8.0, caller=Caller(options=("--scheduled", "+15s"))),
+    )
+    events = play(Plan(9.0, "", acts, Mode.SYNCHRONOUS, after=0.0, first="a"))
+    assert [each.member for each in events if isinstance(each, StoppedOnRequest)] == ["b", "c", "a", "b", "c"]
 
 
 def test_a_restart_of_many_clusters_announces_the_second_turn_of_a_late_standby():

@@ -73,7 +73,7 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
         return seen.wait("service", missing, NO_PROGRESS_TIMEOUT, distances=replay_lags(seen)).or_else(
             ServiceResult(missing)
         )
-    if wait := _await_possible_delays(before, started, seen) or _await_cascade_under_patroni(started, seen):
+    if wait := _await_possible_delays(before, started, seen) or _await_cascade_under_patroni(seen):
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
     report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, _MIN_REPORT_WAIT)
@@ -96,15 +96,16 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     return seen.wait_for_details("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
 
 
-def _await_cascade_under_patroni(started: Collection[str], seen: Observation) -> Wait | None:
-    """Waits while a standby returns from the leader to its upstream, which the command has started.
+def _await_cascade_under_patroni(seen: Observation) -> Wait | None:
+    """Waits while a standby may return from the leader to its upstream, which the command may have restarted or demoted.
 
     Patroni may have made it synchronous meanwhile. Commits then wait for it until the leader's next cycle, and nothing in
     the leader's answer shows that. So the wait lasts a cycle of the standby, and one of the leader.
     """
     cluster = seen.keys
     leader = cluster.leader_name
-    returning = [member.name for member in cluster.members if member.tags.replicatefrom in set(started) - {leader}]
+    standbys = {member.name for member in cluster.members} - {leader}
+    returning = [member.name for member in cluster.members if member.name != leader and member.tags.replicatefrom in standbys]
     if not returning or leader is None or not cluster.synchronous or not seen.answer(leader).patroni:
         return None
     return seen.wait_for_details("cascade", f"{returning[0]} returns to its upstream", 2 * cluster.settings.loop_wait)

@@ -118,6 +118,7 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     expected = predict(context, restart, seen, down) if is_dry_run else _build_forecast(restart, seen, unreachable, down)
     scheduled = _with_other_schedule(restart) if options.scheduled_at and options.force else []
     statuses = ask_status(context, restart.members) if options.scheduled_at else ()
+    expected = _with_scheduled_second_turns(expected, restart, statuses)
     expected = _with_members_out_of_turn(expected, restart, statuses)
     if not options.scheduled_at:
         expected = long_transactions.add(context, expected, restart.members, seen.reading.answer_by_name)
@@ -153,6 +154,16 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
 def _with_other_schedule(restart: RollingRestart) -> list[str]:
     """Returns the members on which another restart than this one is scheduled."""
     return [each.name for each in restart.members if each.scheduled_restart and not restart.is_scheduled_already(each)]
+
+
+def _with_scheduled_second_turns(
+    expected: Announcement, restart: RollingRestart, statuses: Sequence[PeerStatus]
+) -> Announcement:
+    """Adds the second turns of a scheduled restart. The agents decide on them at that time, by what is pending then."""
+    in_turn = [status.name for status in statuses if status.answered and not status.patroni]
+    leader = restart.before.leader_name
+    standbys = [name for name in in_turn if name != leader] if leader in in_turn else []
+    return expected._replace(steps=(*expected.steps, *second_restarts(standbys)))
 
 
 def _with_members_out_of_turn(
