@@ -105,7 +105,7 @@ def _await_cascade_under_patroni(seen: Observation) -> Wait | None:
     cluster = seen.keys
     leader = cluster.leader_name
     standbys = {member.name for member in cluster.members} - {leader}
-    returning = [member.name for member in cluster.members if member.name != leader and member.tags.replicatefrom in standbys]
+    returning = [each.name for each in cluster.members if each.name in standbys and each.tags.replicatefrom in standbys]
     if not returning or leader is None or not cluster.synchronous or not seen.answer(leader).patroni:
         return None
     return seen.wait_for_details("cascade", f"{returning[0]} returns to its upstream", 2 * cluster.settings.loop_wait)
