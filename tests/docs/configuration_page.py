@@ -54,7 +54,6 @@ _COMPUTED_DEFAULTS = {
     "restapi.connect_address": "as `listen`",
     "restapi.allowlist": "all hosts",
     "ctl.authentication.username": "as in `restapi`",
-    "ctl.authentication.password": "as in `restapi`",
     "ctl.verify": "[depends on the client](security.md#certificates)",
     "postgresql.connect_address": "as `listen`",
     "postgresql.config_dir": "the server's present one",
@@ -85,6 +84,9 @@ _OF_LIBPQ = f"""\
 Each role in `postgresql.authentication` also takes `password`, and `previous_password`, which the agent tries too. It also
 takes these options of libpq: `{"`, `".join(table.ROLE_OPTIONS)}`.
 All have variables such as `PGCTL_SUPERUSER_PASSWORD`."""
+_OF_ACCOUNTS = """\
+Each [account](security.md#accounts), also that in `ctl`, takes `password`, and `previous_password`, which stays valid while
+it is set. Both have variables such as `PGCTL_RESTAPI_READER_PASSWORD`."""
 _OF_THE_DCS = """\
 One of these sections names [the DCS](dcs.md). Its variables have names such as `PGCTL_ETCD3_HOSTS`. The default port is 2379
 for etcd, 8500 for Consul and 2181 for ZooKeeper, each without TLS. [Kubernetes](kubernetes.md#options) has more defaults."""
@@ -141,8 +143,9 @@ def _rows(keys: list[ConfigKey], known: dict[str, str]) -> Iterator[str]:
     for key in keys:
         parent, _, name = key.key_path.rpartition(".")
         is_of_a_role = parent.startswith("postgresql.authentication.") and name != "username"
+        is_password = name in ("password", "previous_password")
         is_in_a_sentence = is_of_a_role or parent == "postgresql.bin_name" or re.fullmatch(_BY_ROLE, key.key_path)
-        if is_in_a_sentence or key.ignored or key.key_path in _OLDER | _SET_BY_COMMANDS:
+        if is_password or is_in_a_sentence or key.ignored or key.key_path in _OLDER | _SET_BY_COMMANDS:
             continue
         meaning = known.get(key.key_path) or known.get(parent, "")
         assert meaning, f"explain {key.key_path} in sample.yaml"
@@ -167,6 +170,7 @@ def page() -> str:
                 stores.setdefault("`, `".join(supported), []).append(name)
         elif name != "citus":
             lines += [f"## `{name}`" if name else "## The member", "", *_rows(keys, known), ""]
+            lines += [_OF_ACCOUNTS, ""] if name == "restapi" else []
             lines += [_OF_ROLES, "", _OF_LIBPQ, "", _OF_BINARIES, ""] if name == "postgresql" else []
     tags = (f"| `{key}` | {default_of(key)} | {known[key]} |" for key in known if key.startswith("tags."))
     lines += [

@@ -168,9 +168,8 @@ def page() -> str:
 
 
 def _briefly(example: Event) -> str:
-    """Words an event without its requester and its poolers, unless it would then say that they are unknown."""
-    bare = event_text.describe(EventHistory(), example._replace(by="", ended_by="", poolers=""))
-    return event_text.describe(EventHistory(), example) if "not known" in bare else bare
+    """Returns the first sentence of an event. The others tell its downtime, its loss and its requester."""
+    return event_text.describe(EventHistory(), example).partition(". ")[0].removesuffix(".") + "."
 
 
 def whole_texts() -> str:

@@ -17,8 +17,9 @@ _HEAD = """# Commands and their options
 
 These options stand before the command:
 """
+_SHARED = "Shared options"
 _SHARED_FROM = 3
-"""An option that so many commands describe in the same words is described only once."""
+"""An option that so many commands describe in the same words is described at the end of the page."""
 _RANGE = r" \[[\d<=]*x[<>=\d.]+\]|; [\d<=]*x[<>=\d.]+(?=\])"
 """The bounds of a number, as click writes them. A command names them when it refuses a value."""
 
@@ -30,8 +31,9 @@ def page() -> str:
     root = click.Context(cli, info_name="pgctl", **cli.context_settings)
     commands = list(_commands(cli, root))
     shared = _shared(commands)
-    sections = (line for context in commands for line in _section(context, shared))
-    return "\n".join([GENERATED, "", _HEAD, *_rows(_records(root)), *sections, "## Shared options", "", *_rows(shared)])
+    described_under = dict.fromkeys(shared, _SHARED)
+    sections = [line for context in commands for line in _section(context, described_under)]
+    return "\n".join([GENERATED, "", _HEAD, *_rows(_records(root)), *sections, f"## {_SHARED}", "", *_rows(shared)])
 
 
 def _commands(group: click.Group, parent: click.Context) -> Iterator[click.Context]:
@@ -51,15 +53,23 @@ def _shared(commands: list[click.Context]) -> list[Record]:
     return [by_name[name] for name in sorted(by_name)]
 
 
-def _section(context: click.Context, shared: list[Record]) -> Iterator[str]:
-    usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)])
-    yield from (f"## `{context.command_path.removeprefix('pgctl ')}`", "", f"    {usage}", "")
+def _section(context: click.Context, described_under: dict[Record, str]) -> Iterator[str]:
+    """Links to the heading of each option that is described elsewhere, and adds the others to `described_under`."""
+    heading = f"`{context.command_path.removeprefix('pgctl ')}`"
+    arguments = [piece for piece in context.command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
+    yield from (f"## {heading}", "", f"    {' '.join([context.command_path, *arguments])}", "")
     summary = inspect.cleandoc(context.command.help or "").partition("\n\n")[0]
     yield from (_text(summary), "")
     records = _records(context)
-    yield from _rows([record for record in records if record not in shared])
-    if names := [f"`{_name(record)}`" for record in records if record in shared]:
-        yield from (f"[Shared options](#shared-options): {', '.join(names)}", "")
+    new = [record for record in records if record not in described_under]
+    yield from _rows(new)
+    if links := [_link(record, described_under[record]) for record in records if record not in new]:
+        yield from (f"Also: {', '.join(links)}", "")
+    described_under |= dict.fromkeys(new, heading)
+
+
+def _link(record: Record, heading: str) -> str:
+    return f"[`{_name(record)}`](#{heading.strip('`').lower().replace(' ', '-')})"
 
 
 def _records(context: click.Context) -> list[Record]:

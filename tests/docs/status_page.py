@@ -12,12 +12,14 @@ from tests.docs.rule_pages import GENERATED
 _HEAD = """# Fields of the status document
 
 [`GET /patroni`](rest.md#documents) has these fields. A field is absent if its value is unknown, and many are also
-absent if they are false or empty. The document has further fields, which are meant for pgctl's own agents and commands."""
+absent if they are false or empty. The section `pgctl` is meant for pgctl's own agents and commands.
+For monitoring, use [the metrics](rest.md#metrics) or `pgctl status -f json`."""
 _HEAD_FOR_CONTRIBUTORS = """# Fields of the status document that agents and commands read
 
 `GET /patroni` has these fields, besides [those for users](../reference/status-fields.md)."""
-_FOR_USERS = {"state": "As in Patroni", "pgctl_version": "The agent and its server"}
+_FOR_USERS = {"state": "As in Patroni"}
 _FOR_CONTRIBUTORS = {
+    "pgctl_version": "The agent and its server",
     "wal_end": "For elections and switchovers",
     "async_subscriptions": "Hazards, trials and updates",
     "lag": "Only with `?detail=true`",

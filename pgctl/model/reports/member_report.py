@@ -45,7 +45,7 @@ class MemberReport(NamedTuple):
     asked for details. A field whose docstring says "if there is one", or the like, is also None if there is none.
 
     A new field is published under its own name, and the codec needs nothing for it. Its docstring becomes its row in
-    docs/reference/status-fields.md.
+    docs/internals/status-fields.md.
     """
 
     # --- what Patroni reports too ---
