@@ -173,7 +173,7 @@ def own_status(view: View) -> PeerStatus:
     """
     return replace(
         own_data.status(view),
-        withdrawn=why_withdrawn(view) or "",
+        withdrawn=why_no_candidate(view) or "",
         failsafe=not view.leads and failsafe.is_any_member_bound(view),
         knows_failsafe_handover=True,
         unready_slots=logical_slots.unready_names(view),
@@ -181,7 +181,7 @@ def own_status(view: View) -> PeerStatus:
     )
 
 
-def why_withdrawn(view: View) -> str | None:
+def why_no_candidate(view: View) -> str | None:
     """Returns why this member keeps itself out of the election, or None. Only it can know that, so it publishes it."""
     if failure := serving.reported_failure(view):
         return f"does not serve: {failure}"

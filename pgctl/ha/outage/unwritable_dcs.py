@@ -1,6 +1,6 @@
 """This module decides when a DCS that answers and accepts no writes counts as absent. It does no I/O.
 
-Such a DCS is full or read-only, or has withdrawn this member's permission to write. Its readings may show that the leader
+Such a DCS is full or read-only, or has revoked this member's permission to write. Its readings may show that the leader
 lock is free, although no member can acquire it. A member that acted on them would give up its leader record for an election
 that cannot take place, and a leader would wait for its lock instead of asking for promises.
 

@@ -452,7 +452,7 @@ def _as_promotion_event(view: View, event: Event) -> Event:
     kind_without_request = EventKind.PROMOTION if former_leader in ("", view.me) else EventKind.FAILOVER
     kind = event.request or kind_without_request
     if kind == EventKind.FAILOVER and loss.leader == former_leader:
-        # An operator may have replaced the data that `/sync` vouched for, by `recover` or `reinit --accept-data-loss`.
+        # An operator may have replaced the data that `/sync` referred to, by `recover` or `reinit --accept-data-loss`.
         was_replaced = event.restored_to or view.server.restored_to or irreversible.lacks_replaced_wal(view)
         synchronous = loss.synchronous and not was_replaced
         event = event._replace(cause=loss.cause, synchronous=synchronous)

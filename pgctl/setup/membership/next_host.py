@@ -155,7 +155,7 @@ def join_etcd(
             worker.run([File(layout.etcd, etcd_text, keep=has_run), start])
             _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
         except BaseException:
-            _withdraw_learner(options, clock, peer_url, layout, stop)
+            _remove_learner(options, clock, peer_url, layout, stop)
             raise
         members = etcd.list()
     other_voters = (member.host for member in members if not member.learner and member.host != own_endpoint)
@@ -174,7 +174,7 @@ def _options_for_other_hosts(layout: Layout, own_endpoint: str, via: str) -> dic
     return options
 
 
-def _withdraw_learner(options: Mapping[str, object], clock: Clock, peer_url: str, layout: Layout, stop: Step) -> None:
+def _remove_learner(options: Mapping[str, object], clock: Clock, peer_url: str, layout: Layout, stop: Step) -> None:
     """Removes this host from etcd if it is still a learner, and stops its etcd. Errors are ignored.
 
     etcd has room for one learner, so this one would keep every other host out. This undoes the command's own

@@ -240,7 +240,7 @@ def test_explain_says_why_a_member_says_nothing(prod: FakeCluster) -> None:
     [
         ((200, {"data_go_first": None}), "Its present data will be deleted once the clone works."),
         ((200, {"data_go_first": "the disk is small"}), "deleted BEFORE it is cloned again, because the disk is small."),
-        ((501, "an earlier release"), "deleted BEFORE it is cloned again, because its agent does not say"),
+        ((501, "Unsupported method"), "deleted BEFORE it is cloned again, because its agent does not say"),
     ],
 )
 def test_reinit_says_when_the_data_are_deleted(prod: FakeCluster, answer, told) -> None:
