@@ -5,12 +5,14 @@ an error, even one that would create a missing slot. A saved copy can replace th
 to the database of the session that makes it, so only that second copy needs a session in the slot's database.
 
 A standby can neither disable a subscription nor drop a synchronized slot, and its promotion starts the subscriptions at
-once. So the statement is sent before the promotion, and waits in the server for the end of recovery. It needs a millisecond
-then, while an apply worker must first be started and connect to its publisher. It also outlasts the agent. A worker
-or a consumer that is quicker all the same gets a few changes from after the gap, and is then stopped like any other.
+once. So the statement is sent before the promotion, and waits in the server for the end of recovery. It disables them within a
+millisecond and without waiting for the disk, while an apply worker must first be started and connect to its publisher. It
+also outlasts the agent. PostgreSQL has no lock that a standby could hold against that worker, or against a consumer. One that
+is quicker all the same gets a few changes from after the gap, and is then stopped like any other.
 
-The catalog is updated directly, because ALTER SUBSCRIPTION needs a session in each database. The same transaction creates a
-replication origin as a mark: while both rows have the same xmin, nobody has altered the subscription since.
+The catalog is updated directly, because ALTER SUBSCRIPTION needs a session in each database. A second, durable transaction
+updates the row again and creates a replication origin as a mark: while both rows have the same xmin, nobody has altered the
+subscription since.
 """
 
 import json
@@ -43,6 +45,7 @@ DO $$
 DECLARE
     slot text;
     subscription oid;
+    stopped oid[];
 BEGIN
     WHILE pg_is_in_recovery() LOOP
         IF clock_timestamp() > statement_timestamp() + interval '10 min' THEN
@@ -52,13 +55,18 @@ BEGIN
         COMMIT;
     END LOOP;
     COMMIT;  -- a transaction that has begun in recovery is read-only
-    FOR subscription IN
+    SET LOCAL synchronous_commit = off;  -- a worker could apply rows while this commit waits for the disk
+    WITH disabled AS (
         UPDATE pg_subscription SET subenabled = false
         WHERE subenabled AND NOT starts_with(subname, 'pgctl_') AND subname <> ALL (current_setting('pgctl.spared')::text[])
           AND CASE current_setting('pgctl.subscriptions') WHEN '{Subscriptions.ALL}' THEN true
               WHEN '{Subscriptions.ASYNCHRONOUS}' THEN {observations.WAITS_FOR_NO_STANDBY} END
-        RETURNING oid
-    LOOP
+        RETURNING oid)
+    SELECT array_agg(oid) INTO stopped FROM disabled;
+    COMMIT;
+    -- A worker notices the change only between two transactions.
+    PERFORM pg_terminate_backend(pid) FROM pg_stat_subscription WHERE subid = ANY (stopped);
+    FOR subscription IN UPDATE pg_subscription SET subenabled = false WHERE oid = ANY (stopped) RETURNING oid LOOP
         PERFORM pg_replication_origin_drop(roname) FROM pg_replication_origin
         WHERE roname = '{observations.STOPPED_MARK}' || subscription;
         PERFORM pg_replication_origin_create('{observations.STOPPED_MARK}' || subscription);
