@@ -18,8 +18,7 @@ primary's disk has kept what was flushed. An older snapshot of that disk ends be
 It would not suffice that the former primary has no commit beyond the fork. A consumer also confirms the positions of other
 records, and would skip the new primary's commits up to there.
 
-A standby cluster keeps no logical slots, so it has lost those that it had as a primary cluster. In a pair it has lost the
-others too, because a consumer may have used the partner's slot of that name.
+A standby cluster has lost all permanent logical slots: it keeps none, and a consumer may have used the remote primary's.
 """
 
 from typing import NamedTuple
@@ -68,8 +67,8 @@ def observe(view: View) -> KnownSlots:
     of_this_primary = _slots_of_this_primary(view, previous)
     timeline = view.server.timeline if view.server.phase is Phase.PRIMARY and view.server.queried else previous.timeline
     defined = wanted_slots.permanent_logical_of_primary(view).keys()
-    if view.settings.pair is not None and view.settings.standby_cluster is not None:
-        return KnownSlots(frozenset(defined), of_this_primary, timeline)  # a consumer may have used any on the partner
+    if view.settings.standby_cluster is not None:
+        return KnownSlots(frozenset(defined), of_this_primary, timeline)
     of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
     # A lost slot that is removed from the settings is forgotten, and does not become an unknown one.
     unknown = _lost_unknown_slots(view, previous, of_this_primary).difference(view.settings.slots, previous.of_cluster)
@@ -106,8 +105,6 @@ def _slots_of_this_primary(view: ReadView, previous: KnownSlots) -> frozenset[st
 
 def names(view: ReadView) -> tuple[str, ...]:
     """Returns the names of the lost slots. The primary finds them itself, and other members read them from `/status`.
-
-    A standby cluster has lost every logical slot that it is known to have had.
 
     A slot that has a position in `/status` is no longer lost: a Patroni leader creates lost slots again.
     """

@@ -169,15 +169,13 @@ def test_a_slot_that_a_new_primary_lacks_stays_lost_until_an_operator_creates_it
     assert member_key.status(fixed).lost_slots == member_key.problems(fixed) == ()
 
 
-@pytest.mark.parametrize(
-    ("positions", "pair", "created"), [({"feed": 0x5000000}, None, []), ({}, Pair("id", "dr"), []), ({}, None, ["feed"])]
-)
-def test_a_promoted_standby_cluster_creates_no_slot_that_a_consumer_may_have_used(positions, pair, created) -> None:
+@pytest.mark.parametrize(("positions", "pair"), [({"feed": 0x5000000}, None), ({}, Pair("id", "dr")), ({}, None)])
+def test_a_promoted_standby_cluster_creates_no_slot_that_a_consumer_may_have_used(positions, pair) -> None:
     view = _of_feed("a", **positions)
     following = view.settings._replace(standby_cluster=StandbyCluster(host="other"), pair=pair)
     demoted = _next(replace(view, cluster=view.cluster._replace(settings=following)), phase=Phase.STANDBY)
     new_agent = replace(_of_feed("a"), cluster=view.cluster._replace(status=member_key.status(demoted)))
-    assert _created(_next(new_agent)) == created
+    assert _created(_next(new_agent)) == []
 
 
 @pytest.mark.parametrize("synced", [False, True])
