@@ -23,6 +23,7 @@ from pgctl.model.server.server_config import (
 from pgctl.model.server.server_state import DiskSpace, Slot
 from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import full_disk, gaps
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import synced as synced_slots
@@ -198,6 +199,36 @@ def test_a_slot_that_is_copied_while_transactions_overlap_skips_none(pair: tuple
 
 
 @pytest.mark.pg("< 16")
+def test_a_slot_whose_snapshot_is_removed_while_it_is_copied_is_left_for_later(
+    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alpha, beta = pair
+    read_slot_files = slot_copy.read_slot_files
+
+    def read_and_move_on(*arguments):
+        slot_files = read_slot_files(*arguments)
+        for _ in range(3):
+            alpha.sql("CHECKPOINT")
+            changes(alpha)
+        return slot_files
+
+    with overlapping(alpha):
+        assert beta.caught_up(alpha)
+    monkeypatch.setattr(slot_copy, "read_slot_files", read_and_move_on)
+    beta.server.restart(conf_of(beta, alpha), deadline=soon())
+    assert beta.look().slots == ()
+
+
+@pytest.mark.pg(">= 15")
+def test_a_slot_shows_whether_a_consumer_has_got_a_transaction(pair: tuple[Member, Member]) -> None:
+    alpha, _ = pair
+    keep(alpha, LogicalPlan(create=(FEED,)))
+    alpha.sql("INSERT INTO public.t VALUES (1)")
+    assert not slot_of(alpha).has_sent
+    assert changes(alpha) == ["1"] and slot_of(alpha).has_sent
+
+
+@pytest.mark.pg("< 16")
 def test_a_copy_without_its_snapshot_gets_it_from_the_leader_or_is_not_ready(pair: tuple[Member, Member]) -> None:
     """Earlier releases and Patroni copy the state file alone."""
     alpha, beta = pair
@@ -368,8 +399,9 @@ def test_a_subscription_that_already_runs_is_stopped_once_the_server_gives_a_ses
     alpha, beta = pair
     alpha.sql("CREATE ROLE reader LOGIN REPLICATION PASSWORD 'reader'")
     publisher = f"host=127.0.0.1 port={alpha.look().port} dbname=postgres user=reader password=reader"
-    alpha.sql("CREATE PUBLICATION p")
+    alpha.sql("CREATE PUBLICATION p FOR TABLE public.t")
     alpha.sql(f"CREATE SUBSCRIPTION s CONNECTION '{publisher}' PUBLICATION p WITH (connect = false)")
+    alpha.sql("INSERT INTO pg_subscription_rel SELECT oid, 'public.t'::regclass, 'r', '0/1' FROM pg_subscription")
     alpha.sql("ALTER SUBSCRIPTION s ENABLE")
     assert beta.caught_up(alpha)
 
@@ -384,9 +416,14 @@ def test_a_subscription_that_already_runs_is_stopped_once_the_server_gives_a_ses
         alpha.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')")
         streaming = "SELECT 1 FROM pg_stat_subscription WHERE received_lsn IS NOT NULL"
         wait_for(lambda: bool(beta.sql(streaming)), what="the worker to stream")
-    beta.look()
-    assert beta.sql("SELECT subenabled FROM pg_subscription") == [(False,)]
-    wait_for(lambda: not beta.sql(streaming), what="the worker to stop")
+    with connection.local(beta.server.configured(), "test", soon()) as holder:
+        holder.rows("BEGIN; LOCK public.t", None, soon())
+        alpha.sql("INSERT INTO public.t VALUES (1)")
+        wait_for(lambda: bool(beta.sql("SELECT 1 FROM pg_locks WHERE NOT granted")), what="the worker to apply the row")
+        beta.look()
+        assert beta.sql("SELECT subenabled FROM pg_subscription") == [(False,)]
+        wait_for(lambda: not beta.sql(streaming), what="the worker to stop")
+    assert beta.sql("SELECT n FROM public.t") == []
 
 
 def test_what_a_killed_copy_left_is_swept_away(pair: tuple[Member, Member]) -> None:

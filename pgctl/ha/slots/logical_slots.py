@@ -270,10 +270,10 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
     A copied slot that is not proven ready leaves no gap: at worst it lacks catalog rows, and decoding then fails with an
     error. It should be kept, because a new agent cannot prove any copy ready while there is no leader.
     """
-    if slot.synced or slot.wal_status == "lost":
+    if slot.wal_status == "lost":
         return False
     consumer_lsn = view.cluster.status.slots.get(slot.name)
-    if consumer_lsn is None or slot.name not in wanted_slots.permanent_logical(view):
+    if slot.synced or consumer_lsn is None or slot.name not in wanted_slots.permanent_logical(view):
         return slot.name in lost_slots.names(view)
     # A standby receives WAL only once it has replayed all of its own. Until then `lsn` may not be the end of its WAL.
     consumer_is_ahead = view.server.receive_lsn is not None and consumer_lsn > (view.server.lsn or 0)

@@ -3,8 +3,8 @@
 Invariant. A primary does not drop a slot that has had a consumer merely for being unknown. Many consumers create their slot
 if it is missing, and would continue after a gap without any error.
 
-PostgreSQL does not record whether a slot was ever used. So a slot counts as unused only if this agent has seen it appear,
-and has not seen it active or moving since. A consumer that comes and goes between two cycles is not noticed.
+A slot counts as unused only if this agent has seen it appear, and has not seen it active or moving since. A consumer that
+creates it and leaves between two cycles is noticed only by the server's statistics, once it has got a transaction.
 """
 
 from collections.abc import Mapping
@@ -68,7 +68,7 @@ def _still_unused(view: View, last: SlotUse, slot: Slot) -> Unused | None:
     earlier = last.unused.get(slot.name)
     is_new = last.is_watching and slot.name not in last.names
     was_being_created = is_logical and earlier is not None and earlier.position is None
-    if slot.active:
+    if slot.active or slot.has_sent:
         return None
     if is_new or was_being_created:
         return Unused(position, view.now)

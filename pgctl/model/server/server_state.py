@@ -181,6 +181,8 @@ class Slot:
     failover: bool = False
     synced: bool = False
     temporary: bool = False
+    has_sent: bool = False
+    """The server's statistics show that a consumer has got a transaction from it. It is known from PostgreSQL 15 on."""
 
 
 class LastBackup(NamedTuple):

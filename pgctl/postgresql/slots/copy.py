@@ -93,7 +93,9 @@ def copy_missing(instance: Instance, conf: ServerConfig) -> None:
         return
     try:
         for slot_file in read_slot_files(instance, conf.leader, names):
-            ensure_snapshot(instance, conf.leader, slot_file.name, lsns.parse(slot_file.restart_lsn))
+            if not ensure_snapshot(instance, conf.leader, slot_file.name, lsns.parse(slot_file.restart_lsn)):
+                log.info("logical slot %s has advanced while it was copied, and is copied later", slot_file.name)
+                continue
             _write_slot_file(instance, slot_file)
             log.info(
                 "copied logical slot %s from %s  restart_lsn=%s", slot_file.name, conf.leader.name, slot_file.restart_lsn

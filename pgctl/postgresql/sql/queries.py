@@ -138,6 +138,12 @@ SELECT json_build_object(
 - `pending`: the parameters that wait for a restart, each with its name, its running value with the unit, its value in the
   files, and its running value in the base unit. It is skipped if the last reload was at the time $1 (see `read_state`).
 """
+_STATE_QUERY_SINCE_15 = _STATE_QUERY.replace(
+    "FROM pg_replication_slots s",
+    """FROM (SELECT *, plugin IS NOT NULL AND (pg_stat_get_replication_slot(slot_name)).total_txns > 0 AS has_sent
+             FROM pg_replication_slots) s""",
+)
+"""PostgreSQL 13 has no statistics of slots, and those of 14 may take seconds to read."""
 
 
 SLOTS_BY_NAME = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
@@ -190,7 +196,8 @@ def read_state(conn: connection.Connection, last: Mapping[str, Any] | None, dead
     """
     # No reload time equals the empty text, so with that the query reads pg_settings.
     checked_reload_time = last["reloaded"] if last is not None and not last["pending"] else ""
-    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _STATE_QUERY, (checked_reload_time,), deadline)[0]
+    sql = _STATE_QUERY_SINCE_15 if conn.server_version >= 150000 else _STATE_QUERY
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", sql, (checked_reload_time,), deadline)[0]
     return state
 
 

@@ -71,6 +71,11 @@ def test_a_primary_drops_an_unknown_slot_only_if_it_was_never_used(slot):
         assert plan(later).drop == () and slot_changes.undeclared(later)[0].kept
 
 
+def test_a_consumer_that_came_and_went_between_two_cycles_is_known_by_the_statistics():
+    used = replace(FEED, has_sent=True)
+    assert plan(cycle(cycle(cycle(member_a(Phase.PRIMARY, "a")), used), used, after=3600)).drop == ()
+
+
 def test_a_new_logical_slot_waits_for_a_consumer_that_connects_or_copies_its_tables():
     new = cycle(cycle(member_a(Phase.PRIMARY, "a")), FEED)
     copying = cycle(new, FEED, after=3600, senders=(WalSender("cdc", "cdc", None, "startup", "async", 0),))
@@ -182,6 +187,12 @@ def test_a_failover_slot_continues_on_a_standby_that_its_consumer_has_waited_for
     synchronized = replace(FEED, failover=True, synced=True)
     assert stopped(candidate(synchronized, awaited=("a",)))[0] == ()
     assert stopped(candidate(synchronized, awaited=("c",)))[0] == stopped(candidate(awaited=("a",)))[0] == ("feed",)
+
+
+def test_a_synchronized_copy_of_a_lost_slot_does_not_continue_after_a_switchover():
+    lost = Status(END, lost_slots=("feed",), consumers=Consumers("b", 1, ("a",)))
+    view = cycle(member_a(Phase.STANDBY, None, lost, slots=SLOTS), replace(FEED, failover=True, synced=True))
+    assert stopped(view, ends_with_shutdown=True)[0] == ("feed",)
 
 
 def test_a_subscription_that_has_waited_for_this_standby_continues():
@@ -302,3 +313,11 @@ def test_a_primary_that_goes_back_in_time_has_lost_its_slots(slots):
 def test_a_new_cluster_from_a_backup_has_lost_its_slots(timeline, lost):
     view = replace(member_a(Phase.PRIMARY, "a", Status(), slots=SLOTS), job=JobState(Bootstrap(), 0.0))
     assert plan(cycle(view, timeline=timeline)).placeholders == lost
+
+
+@pytest.mark.parametrize(("allowed", "lost"), [((), ("feed",)), (("feed",), ())])
+def test_a_promoted_standby_cluster_has_lost_the_slots_that_a_consumer_may_have_used_on_the_remote_primary(allowed, lost):
+    following = cycle(member_a(Phase.STANDBY, "a", slots=SLOTS, standby_cluster=StandbyCluster("remote")))
+    view = cycle(in_cluster(following, settings=Settings(slots=SLOTS, allow_gaps=allowed)))
+    promoted = cycle(view, phase=Phase.PRIMARY, timeline=2)
+    assert (stopped(view, ends_with_shutdown=True)[0], created(promoted)) == (lost, list(allowed))
