@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
+import psycopg2
 import pytest
 
 from pgctl.postgresql.operations import remove_data
@@ -241,6 +242,43 @@ def test_a_volume_of_its_own_is_not_set_aside(volume, build):
     assert ordered.returncode == 0, ordered.stdout + ordered.stderr
     cluster.wait_healthy()
     assert cluster.query("pg1", ROWS) == [(0,)]
+
+
+@pytest.mark.xdist_group("small disk")
+def test_an_abandoned_slot_is_kept_until_it_would_fill_the_disk_and_its_consumer_then_gets_an_error(volume, build):
+    cluster = build(nodes=1, head_start=False)
+    small = {"min_wal_size": "4MB", "max_wal_size": "8MB", "wal_keep_size": "16MB", "wal_level": "logical"}
+
+    def configure(document):
+        document["bootstrap"]["dcs"] |= {**cluster.plan.dcs_settings, "postgresql": {"parameters": small}}
+        document["bootstrap"]["initdb"] = [*document["bootstrap"].get("initdb", ()), {"wal-segsize": "1"}]
+        document["postgresql"]["data_dir"] = volume
+
+    edit(cluster.plan, "pg1", configure)
+    os.chmod(volume, 0o700)
+    data_dir(cluster, "pg1").parent.mkdir(exist_ok=True)
+    data_dir(cluster, "pg1").symlink_to(volume)
+    cluster.start_store()
+    cluster.start_agent("pg1")
+    cluster.wait_leader(timeout=120)
+    create = "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')"
+    for sql in create, "CREATE TABLE t ()", "SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)":
+        cluster.query("pg1", sql)
+    cluster.wait("the slot is a finding", lambda: "cdc" in cluster.pgctl("doctor").stdout)
+
+    written_mb = 0
+    while cluster.query("pg1", "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'cdc' AND slot_type = 'logical'"):
+        ((end,),) = cluster.query("pg1", "SELECT pg_logical_emit_message(true, 'load', repeat('x', 4000000)) - '0/0'")
+        written_mb += 4
+        cluster.wait("the agent has seen that", lambda end=end: cluster.read().status.optime >= end)
+    assert written_mb > 16
+
+    cluster.wait("the loss is reported", lambda: "logical slot cdc is lost" in cluster.pgctl("list", "--check").stderr)
+    with pytest.raises(psycopg2.errors.DuplicateObject):
+        cluster.query("pg1", create)
+    for _ in range(25):  # more than the whole disk
+        cluster.query("pg1", "SELECT pg_logical_emit_message(true, 'load', repeat('x', 4000000))")
+        cluster.query("pg1", "CHECKPOINT")
 
 
 def replace_by_copy(data: Path) -> None:
