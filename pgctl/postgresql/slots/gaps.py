@@ -5,10 +5,10 @@ an error, even one that would create a missing slot. A saved copy can replace th
 to the database of the session that makes it, so only that second copy needs a session in the slot's database.
 
 A standby can neither disable a subscription nor drop a synchronized slot, and its promotion starts the subscriptions at
-once. So the statement is sent before the promotion, and waits in the server for the end of recovery. It disables them within a
-millisecond and without waiting for the disk, while an apply worker must first be started and connect to its publisher. It
-also outlasts the agent. PostgreSQL has no lock that a standby could hold against that worker, or against a consumer. One that
-is quicker all the same gets a few changes from after the gap, and is then stopped like any other.
+once. So the statement is sent before the promotion, and waits in the server for the end of recovery. It disables them within
+a millisecond and without waiting for the disk, while an apply worker must first be started and connect to its publisher. It
+also outlasts the agent. PostgreSQL has no lock that a standby could hold against that worker, or against a consumer. One
+that is quicker all the same gets a few changes from after the gap, and is then stopped like any other.
 
 The catalog is updated directly, because ALTER SUBSCRIPTION needs a session in each database. A second, durable transaction
 updates the row again and creates a replication origin as a mark: while both rows have the same xmin, nobody has altered the
