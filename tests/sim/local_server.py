@@ -599,6 +599,7 @@ class LocalServer:
             self.recover_interrupted_clone()
             raise
         self.model.cloning = False
+        self.model.is_refused = False  # a base backup logs in as a stream does, so that fault was in the former data
         self.node.clones += 1
 
     def recover_interrupted_clone(self) -> None:

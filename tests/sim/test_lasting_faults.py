@@ -53,6 +53,11 @@ def test_a_restart_that_cannot_bring_a_stream_back_says_so_and_does_not_wait_for
     assert "warning: b still does not stream" in ran.output and "as before the command, commits wait" in ran.output
 
 
+def test_a_reinit_brings_a_stream_back():
+    ran = play("a standby cannot stream", "c", Act(1, "pgctl reinit MEMBER --wait", "c"))[0]
+    assert ran.code == 0 and ran.effects["sim"].after.members["c"].receives
+
+
 def test_a_stop_gives_a_lost_request_up():
     stop = Act(1, "pgctl stop", LEADER, caller=Caller(trouble=callers.REQUEST_LOST, step=2))
     assert "no stop is seen under way" in play("a standby cannot stream", "c", stop)[0].output
