@@ -119,7 +119,7 @@ def wait_until_applied(
             f"the cluster's setting is changed, but {result.reason}",
             hint="`journalctl -u pgctl-proxy` there says why. It keeps trying.",
         )
-    context.print_message(f"The change has been applied on {show_list([member.name for member in members])} too.")
+    context.print_message(f"The setting is in effect on {show_list([member.name for member in members])} too.")
 
 
 def find_address_holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str]:
