@@ -51,15 +51,22 @@ def _changes(old: object, new: object, path: tuple[str, ...]) -> list[str]:
         new_section = json_values.fields(new)
         keys = sorted({*old_section, *new_section})
         inner = [change for key in keys for change in _changes(old_section.get(key), new_section.get(key), (*path, key))]
-        return inner or [name]  # if no key inside differs, as when an empty section is added, the section itself is named
+        if old is None or new is None or (isinstance(old, Mapping) and isinstance(new, Mapping)):
+            return inner or [name]  # if no key inside differs, as when an empty section is added, the section is named
+        # A section replaces another kind of value, or the reverse. No key inside tells that value.
+        outer = [{} if isinstance(value, Mapping) else value for value in (old, new)]
+        return [_describe_change(outer[0], outer[1], path), *inner]
     if isinstance(old, list) and isinstance(new, list) and (only_old := [item for item in old if item not in new]) != old:
         only_new = [item for item in new if item not in old]
         if only_old or only_new:  # a long list, such as pg_hba, is told by its difference
             parts = (("lost", only_old), ("gained", only_new))
             return [f"{name} {' and '.join(f'{verb} {_show_setting(items, path)}' for verb, items in parts if items)}"]
-    if quoting.may_hold_secret(path[-1]):
-        return [name]
-    return [f"{name} {_show_setting(old, path)} -> {_show_setting(new, path)}"]
+    return [_describe_change(old, new, path)]
+
+
+def _describe_change(old: object, new: object, path: tuple[str, ...]) -> str:
+    name = ".".join(path)
+    return name if quoting.may_hold_secret(path[-1]) else f"{name} {_show_setting(old, path)} -> {_show_setting(new, path)}"
 
 
 def _show_setting(value: object, path: tuple[str, ...]) -> str:

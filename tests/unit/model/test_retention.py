@@ -60,6 +60,13 @@ def test_only_failovers_displace_a_failover_and_its_cause():
     assert failover not in retention.trimmed([*kept, *later])
 
 
+def test_a_value_that_gives_way_to_a_section_is_told():
+    assert settings_events.changed_settings({"x": [1]}, {"x": {"a": 2}}) == ("x [1] -> {}", "x.a unset -> 2")
+    assert settings_events.changed_settings({"x": {}}, {"x": ""}) == ('x {} -> ""',)
+    assert "s3cret" not in settings_events.changed_names({"password": "s3cret"}, {"password": {}})
+    assert "s3cret" not in settings_events.changed_names({"notify": "https://example.org/s3cret"}, {"notify": {}})
+
+
 def test_changed_settings_that_do_not_fit_are_counted():
     said = settings_events.changed_names({}, {f"setting_{number:03}": 1 for number in range(100)})
     assert said.endswith("setting_040 unset -> 1, and 59 more")
