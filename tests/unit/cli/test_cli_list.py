@@ -255,6 +255,7 @@ def test_store_away_history_and_settings_are_those_that_the_agent_read_last(prod
     prod.use_agent_configuration("a")
     told = prod.run("--timeout", "0.1", "history", "-f", "json")
     assert told.exit_code == 4 and json.loads(told.stdout)[0]["New Leader"] == "b"
+    assert "a later failover may be missing" in told.stderr
     stored = prod.run("--timeout", "0.1", "show-config")
     assert stored.exit_code == 4 and stored.stdout == "loop_wait: 10\nttl: 33\n"
     assert agent.url in stored.stderr and "error: " in stored.stderr

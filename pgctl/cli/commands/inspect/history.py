@@ -74,7 +74,9 @@ def history(
         context.print_output(
             _render_leader_changes(cluster_documents.read_history(text), EventHistory(), since_time, limit, summary=summary)
         )
-        return without_store.report_error(context, error)
+        return without_store.report_error(
+            context, error, "a later failover may be missing. If only this host is cut off, the others know of it"
+        )
     if events:
         return context.print_output(events_view.render(current.event_history, since_time, limit))
     shows_summary = summary or watch.is_for_people(context)
