@@ -231,6 +231,7 @@ def test_recover_warns_of_a_member_that_cannot_learn_of_it():
     events = play(replace(plan, lasting=(cut_off,), tags=(("c", "replicatefrom", "b"),)))
     first_run, *_ = (each for each in events if isinstance(each, Ran))
     assert first_run.code == 0 and "warning: c does not report to the DCS" in first_run.output
+    assert any(step.startswith("c does not report to the DCS") for step in first_run.announcement.steps)
 
 
 @pytest.mark.parametrize("kind", ["pgctl reinit MEMBER --wait", "pgctl restart MEMBER"])

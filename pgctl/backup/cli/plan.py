@@ -333,10 +333,12 @@ def _with_handover(announcement: Announcement, recovery: Recovery, plan: Recover
         loss += f" That is about {show_bytes(plan.lost_bytes)} of WAL."
     if cluster.status.consumers.primary:
         loss += " Any logical slots will be lost, and any subscriptions will be disabled."
+    silent = sorted(membership.silent_members(cluster))
     return announcement._replace(
         steps=(
             *announcement.steps,
             f"After that, {leader} stops and {handover}",
+            *(f"{name} does not report to the DCS, and may serve today's data until it does." for name in silent),
             f"Today's data is kept on {leader}, beside its data directory.",
         ),
         loss=loss,
