@@ -380,7 +380,7 @@ class Reading:
         if cluster is None or any(answer.patroni for answer in self.answers):
             return False
         standbys = (member for member in membership.with_silent(cluster) if member.name != self.last_leader)
-        return any(member.drained or not member.tags.nofailover for member in standbys)
+        return any(member.drained or sync_eligibility.may_become_candidate(cluster, member) for member in standbys)
 
     def how_to_end_upgrade(self) -> str | None:
         """Returns how a major upgrade ends, or the possibility of its rollback; None if there is neither."""

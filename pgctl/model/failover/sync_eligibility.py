@@ -47,6 +47,11 @@ def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None
     return may_be_synchronous(member) and site_allows(cluster, member.name, primary)
 
 
+def may_become_candidate(cluster: Cluster, member: Member) -> bool:
+    """Returns whether a switchover that names no candidate may go to that standby, by its tags and its site."""
+    return not member.tags.nofailover and (not cluster.synchronous or may_confirm(cluster, member))
+
+
 def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool:
     """Returns whether `synchronous_cross_site` lets that primary, or else the present one, choose the member."""
     primary = primary or cluster.leader_name

@@ -137,9 +137,7 @@ def _no_candidate_blocker(
     """Blocks an upgrade whose last step, the switchover, would be refused."""
     standbys = [member for member in cluster.members if member.name != cluster.leader_name]
     needs_switchover = cluster.leader_member in members_to_restart
-    candidates = [member for member in standbys if not member.tags.nofailover]
-    if cluster.synchronous:  # the switchover names no candidate, so it goes only to a synchronous standby
-        candidates = [member for member in candidates if sync_eligibility.may_confirm(cluster, member)]
+    candidates = [member for member in standbys if sync_eligibility.may_become_candidate(cluster, member)]
     if needs_switchover and standbys and not candidates:
         if membership.silent_members(cluster):  # one of them may be a candidate when it is back
             return ("no standby that is up may take over",)

@@ -2,9 +2,10 @@
 
 import pytest
 
+from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import State
-from pgctl.verdict import availability, judge
+from pgctl.verdict import availability, blockers, judge
 from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read
 
@@ -33,6 +34,13 @@ def test_a_standby_that_is_stopped_for_its_conversion_needs_no_person():
 )
 def test_any_other_stop_during_an_upgrade_is_reported(name, plan):
     assert availability.problems(reading_with_stopped(name, plan).picture) == (f"{name} is stopped",)
+
+
+def test_the_member_that_keeps_the_rollback_is_not_to_be_reinitialized():
+    plan = UpgradePlan(17, LIVE, Step.DONE, "c", new_primary="a", former=15, rollback_member="c")
+    advice = blockers.fix(read(healthy()._replace(upgrade=plan)), "c", Blocker(Reason.WRONG_DATA, ""))
+    assert "reinit" not in advice and "--finish" in advice
+    assert "reinit" in blockers.fix(read(healthy()), "c", Blocker(Reason.WRONG_DATA, ""))
 
 
 def test_a_problem_of_the_standby_that_is_converted_is_still_reported():

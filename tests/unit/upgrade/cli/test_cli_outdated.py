@@ -47,7 +47,7 @@ def test_an_update_waits_for_the_end_of_a_rollback(prod: FakeCluster) -> None:
     assert "give up the rollback with `pgctl upgrade prod --finish`, and then restart the agents" in said
 
 
-@pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
+@pytest.mark.parametrize("obstacle", ["Patroni", "no candidate", "no synchronous candidate"])
 def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obstacle: str) -> None:
     reports(prod, "a", version="1.0.1", installed="1.1.0", new_binaries=True)
     if obstacle == "Patroni":
@@ -55,8 +55,12 @@ def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obs
         status = {name: value for name, value in answers["GET", "/patroni"][1].items() if name != "pgctl"}
         answers["GET", "/patroni"] = (200, {**status, "patroni": {"version": "4.0.6", "scope": "prod", "name": "b"}})
     else:
+        is_synchronous = obstacle == "no synchronous candidate"
+        if is_synchronous:
+            prod.put("config", {"synchronous_mode": True})
+            prod.put("sync", {"leader": "a", "sync_standby": None})
         for name in "bc":
-            prod.member(name, tags={"nofailover": True})
+            prod.member(name, tags={"nosync" if is_synchronous else "nofailover": True})
     said = " ".join(prod.run("status").stdout.split())
     assert "an update has replaced: pgctl restart prod" in said
     assert "is installed: restart the agents on their hosts" in said
