@@ -18,7 +18,7 @@ from pgctl.config.sections import BootstrapSection, Credentials
 from pgctl.model.members.member import PendingParameter
 from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import Replacement, SlotPlan, StopMode, WantedSlot
-from pgctl.model.server.server_state import ControlData, Phase, PredecessorState
+from pgctl.model.server.server_state import ABSENT_STANDBY, ControlData, Phase, PredecessorState
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import kept_files
@@ -598,6 +598,13 @@ def test_the_synchronous_standbys_change_although_postgresql_conf_cannot_be_writ
     alpha.server.write_conf(alpha.primary_conf(sync_names=None), reload=True)
     state = alpha.look()
     assert (state.altered_sync_names, state.conf_write_due, alpha.server.failures.published()) == (None, False, ())
+
+
+def test_a_stopped_server_shows_whether_it_was_the_subscriber_of_an_upgrade(alpha: Member) -> None:
+    alpha.server.stop(StopMode.FAST, deadline=soon())
+    assert not alpha.look().was_read_only_subscriber
+    alpha.server.write_conf(alpha.primary_conf(sync_names=ABSENT_STANDBY), reload=False)
+    assert alpha.look().was_read_only_subscriber
 
 
 def test_after_alter_system_the_agent_still_tells_its_names_from_the_operators(alpha: Member) -> None:

@@ -30,6 +30,7 @@ from pgctl.model.server.server_config import (
     Upstream,
 )
 from pgctl.model.server.server_state import (
+    ABSENT_STANDBY,
     UNANSWERED,
     ControlData,
     Phase,
@@ -176,6 +177,8 @@ class LocalServer:
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
         state = replace(state, altered_sync_names=server.altered_names, conf_write_due=self._is_conf_incomplete)
+        is_ended = state.phase in (Phase.STOPPING, Phase.DOWN)
+        state = replace(state, was_read_only_subscriber=is_ended and server.written_names == ABSENT_STANDBY)
         if server.writable:
             self.world.record.probes.append((self.world.now, server.name))
         if self.world.questioner is not None:

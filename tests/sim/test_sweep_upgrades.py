@@ -68,6 +68,9 @@ def test_the_primary_starts_again_if_the_dcs_fills_up_after_its_stop(protocol, m
         pytest.param("live-upgrade/major/read-only-dcs", "WriteUpgrade upgraded", id="a promise ends before the stop"),
         pytest.param("live-upgrade/major/read-only-dcs", "HoldLease", id="a subscriber's stop is no demotion"),
         pytest.param("live-upgrade/major-async/frozen-agent", "MoveFence armed", id="nor is it if the fence has made it"),
+        pytest.param(
+            "live-upgrade/major-async/power-cut/b", "StartJob change over by upgrade.65", id="a closed server has not served"
+        ),
         pytest.param("live-upgrade/major-async/hung-directory", "WriteHistory", id="an old probe adds no downtime"),
         pytest.param("live-upgrade/major/emptied-dcs", "HoldLease", id="a clone is used without the plan"),
         pytest.param("live-upgrade/major/power-cut/c", "ReleaseLease", id="a subscriber's timeline is not listed"),

@@ -81,6 +81,9 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
         # A point-in-time recovery adds a timeline on which no member was the leader. So may an upgrade.
         is_of_upgrade = timeline in between_upgrades or timeline in converted or promotion.timeline in converted
         has_never_served = not promotion.leader and (timeline in recovery_timelines or is_of_upgrade)
+        # A new primary that is lost before it is opened to clients completes the upgrade on a later timeline.
+        next_changes = [(event.what, event.target) for event in changes[position : position + 1]]
+        has_never_served |= is_of_upgrade and next_changes == [(EventKind.UPGRADE, promotion.leader)]
         if timeline not in timelines_with_event and not has_never_served:
             changes.insert(
                 position, Event(promotion.timestamp, EventKind.PROMOTION, target=promotion.leader, timeline=timeline)

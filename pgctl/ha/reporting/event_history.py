@@ -57,6 +57,8 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteEventHistory, ...
     cluster = view.cluster
     if not view.server.timeline:
         return (), memory  # without its timeline the leader cannot tell whether a promotion is missing
+    if view.server.is_read_only_subscriber:
+        return (), memory  # a live upgrade has not moved the cluster before this server is opened to clients
     settings_digest = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
     new_history = with_missing_events(view, cluster, settings_digest)

@@ -239,7 +239,7 @@ def member(view: ReadView) -> Member:
         pause=view.settings.pause,
         checkpoint_pending=_is_checkpoint_pending(view),
         proxy_url=host.proxy_url,
-        recent_events=view.recall(OwnEvents).recent_events,
+        recent_events=view.recall(OwnEvents).published_events,
         overrides=server.overrides,
         problems=tuple(kind_by_problem),
         problem_kinds=tuple(kind_by_problem.values()),

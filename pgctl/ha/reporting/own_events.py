@@ -105,6 +105,12 @@ class OwnEvents(NamedTuple):
         """Whether commits have just begun to wait for standbys, so that frequent probes make the downtime exact."""
         return self.held is not None and not self.held.is_overdue
 
+    @property
+    def published_events(self) -> tuple[Event, ...]:
+        """The events for the member key. That of a live upgrade is not true before the server is opened to clients."""
+        awaits_opening = self.lock_event_needs_time and self.recent_events[-1].what == EventKind.UPGRADE
+        return self.recent_events[:-1] if awaits_opening else self.recent_events
+
 
 def observe(view: View) -> OwnEvents:
     """Returns the events, with one added for each job or request that has ended, and for a stop that no job made."""
@@ -135,9 +141,8 @@ def _record_unwatched_end(view: View, events: OwnEvents) -> OwnEvents:
     server = view.server
     was_primary = server.phase in (Phase.STOPPING, Phase.DOWN) and divergence.was_primary(server.control)
     if was_primary and view.missed_deadline is not None:
-        was_closed = was_read(view) and (_completes_live_upgrade(view) or _was_replaced_in_handover(view))
-        # `_record_stop_without_job` records it. The stop of a closed server has ended no writes.
-        return events._replace(last_running_phase=Phase.STANDBY if was_closed else Phase.PRIMARY)
+        # `_record_stop_without_job` records it. The stop of an upgrade's subscriber has ended no writes.
+        return events._replace(last_running_phase=Phase.STANDBY if server.was_read_only_subscriber else Phase.PRIMARY)
     crash = incidents.crash_before_boot(view)
     return events if crash is None else _with_event(events, crash)
 
@@ -376,14 +381,6 @@ def _completes_live_upgrade(view: ReadView) -> bool:
     """Returns whether a live upgrade has handed over to this member, whose server has not accepted writes yet."""
     upgrade = view.cluster.upgrade
     return upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
-
-
-def _was_replaced_in_handover(view: ReadView) -> bool:
-    """Returns whether a live upgrade has handed over to this member, and another one is the first known to have served."""
-    upgrade = view.cluster.upgrade
-    leaders = [event.member for event in view.cluster.event_history.events if event.what in LEADER_CHANGES]
-    is_handover_to_me = upgrade.handed_over and upgrade.new_primary == view.me
-    return is_handover_to_me and upgrade.leader in leaders[:-1] and view.me not in leaders[leaders.index(upgrade.leader) :]
 
 
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:

@@ -278,6 +278,8 @@ class ServerState:
     """The data directory has the mark of `ServerConfig.sync_bypassed`."""
     altered_sync_names: str | None = None
     """Its value in postgresql.auto.conf, which overrides the agent's from the next reload; None if that file has none."""
+    was_read_only_subscriber: bool = False
+    """The server is down or stopping, and its configuration is that of a major upgrade's subscriber."""
     synchronous_commit: str = "on"
     local_commits: str = ""
     """What lowers synchronous_commit so that commits wait for no standby, in words: the server, a database or a role."""

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import ABSENT_STANDBY
 from pgctl.postgresql import conninfo, files, kept_files, pg_options, version
 from pgctl.postgresql.config import (
     config_text,
@@ -83,6 +84,11 @@ def read_parameters(instance: Instance) -> Mapping[str, object]:
 def altered_sync_names(instance: Instance) -> str | None:
     """Returns synchronous_standby_names as postgresql.auto.conf sets it, or None if it does not, or cannot be read."""
     return own_file.values(instance.data_dir / "postgresql.auto.conf").get("synchronous_standby_names")
+
+
+def is_of_subscriber(instance: Instance) -> bool:
+    """Returns whether the server's files make it the read-only subscriber of a major upgrade."""
+    return read_parameters(instance).get("synchronous_standby_names") == ABSENT_STANDBY
 
 
 def override_sync_names(instance: Instance, conf: ServerConfig) -> bool:

@@ -79,6 +79,7 @@ class StateReader:
         queried_timeline = probed.timeline or 0
         timeline = probed.control.last_timeline if probed.control else queried_timeline
         has_data = probed.phase not in (Phase.EMPTY, Phase.UNREADABLE)
+        is_ended = probed.phase in (Phase.STOPPING, Phase.DOWN)
         notes = self._notes.read(instance, probed)
         state = replace(
             probed,
@@ -92,6 +93,7 @@ class StateReader:
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
             sync_bypassed=has_data and kept_files.exists(data_dir, agent_files.SYNC_BYPASSED),
             altered_sync_names=config_files.altered_sync_names(instance),
+            was_read_only_subscriber=is_ended and config_files.is_of_subscriber(instance),
             held_back=has_data and kept_files.exists(data_dir, agent_files.HELD_BACK),
             yields_to=yield_mark.read(data_dir),
             unfinished=has_data and kept_files.exists(data_dir, agent_files.UNFINISHED),

@@ -36,6 +36,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.outage import unwritable_dcs
 from pgctl.ha.remembered.retries import Retries
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
+from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Owns, Rebuild
 from pgctl.ha.types.rule import Plan as CyclePlan
@@ -251,12 +252,11 @@ def close_plan(view: ReadView) -> CyclePlan:
     upgrade = view.cluster.upgrade
     is_initialize_outdated = view.cluster.initialize != upgrade.new
     writes = (WriteInitialize(upgrade.new, view.cluster.revision("initialize")),) if is_initialize_outdated else ()
+    routine = reconcile.extend_plan(reconcile.leader_routine(view), *writes)
+    if view.server.is_read_only_subscriber:  # the routine opens it to clients, and the upgrade is done once that shows
+        return replace(routine, wake_in=next_step.SOON)
     return reconcile.extend_plan(
-        reconcile.leader_routine(view),
-        *writes,
-        write_plan(view, upgrade._replace(step=Step.DONE)),
-        wake_in=0.0,
-        reason="it is done",
+        routine, write_plan(view, upgrade._replace(step=Step.DONE)), wake_in=0.0, reason="it is done"
     )
 
 
