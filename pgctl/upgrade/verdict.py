@@ -55,7 +55,8 @@ def _still_running(program: str, names: Sequence[str]) -> str:
 def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     """Yields the label and the text of each line that `pgctl status` shows about upgrades and updates."""
     if reading.cluster is not None:
-        notes = (upgrade_status.note(reading.cluster), upgrade_status.broken_rollback(reading.cluster))
+        shortfall = upgrade_status.broken_rollback(reading.cluster) or upgrade_status.unverified_rollback(reading.cluster)
+        notes = (upgrade_status.note(reading.cluster), shortfall)
         yield from (("Upgrade", note) for note in notes if note is not None)
     for finding in (*_outdated_agents(reading), *_outdated_servers(reading), *_outdated_proxies(reading)):
         yield "Update", f"{finding.problem}: {finding.remedy}"

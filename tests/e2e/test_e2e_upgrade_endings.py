@@ -14,6 +14,7 @@ from tests.e2e.conftest import Build
 from tests.e2e.live_upgrade import begin, first, version
 from tests.e2e.upgrading import all_hosts, left_over, prepare_live, remove_column_marks
 from tests.e2e.writer import Writer
+from tests.signals import send_all
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -55,6 +56,31 @@ def test_replication_that_stops_ends_the_upgrade_with_its_error(ready: Cluster, 
     with held_up(ready, to) as said:
         ready.query(ready.wait_leader(), "ALTER TABLE item ADD note text; INSERT INTO item DEFAULT VALUES")
     assert 'missing replicated column: "note"' in said[0], said
+
+
+def test_a_statement_that_leaves_no_trace_is_told_at_once_and_ends_the_upgrade(ready: Cluster, to: int) -> None:
+    leader = ready.wait_leader()
+    ready.query(leader, "INSERT INTO item DEFAULT VALUES")
+    with held_up(ready, to) as said:
+        ready.query(leader, "ALTER TABLE item ALTER id TYPE int USING id + 1")
+        for command in ("status", "list"):
+            ready.wait(f"{command} tells it", lambda command=command: "in public.item" in ready.pgctl(command).stdout)
+        ready.query(leader, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query = 'BEGIN; LOCK gate'")
+    assert "the rows of the two versions differ" in said[0], said
+
+
+def test_a_handover_that_fails_in_the_shutdown_is_not_tried_again(ready: Cluster, to: int) -> None:
+    leader = ready.wait_leader()
+    ready.pgctl("edit-config", "--force", "-s", "primary_stop_timeout=5")
+    with Writer(ready) as writer, begin(ready, to) as command:
+        ((pid,),) = ready.query(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'autovacuum launcher'")
+        send_all([pid], signal.SIGSTOP)  # the shutdown waits for it, and is forced
+        said = command.communicate(timeout=280)[0]
+        writer.wait_more(5)
+    assert command.returncode == 1 and "did not shut down cleanly" in said, said
+    ready.heal(200)
+    assert ready.log(leader).count("clients are disconnected for the switchover") == 1 and writer.lost() == ()
+    assert to not in {version(ready, name) for name in ready.names} and not left_over(ready)
 
 
 def test_a_client_that_overrides_read_only_gets_no_acknowledgement(ready: Cluster, to: int) -> None:

@@ -88,6 +88,7 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
             cursor.execute("CREATE TABLE made_since AS SELECT 1 AS no_key; UPDATE made_since SET no_key = 2")
             cursor.execute("SELECT nextval('invoice') FROM generate_series(1, 100)")
         ready.wait("status says what it lacks", lambda: "table public.made_since" in ready.pgctl("status").stdout)
+        assert "table public.made_since" in ready.pgctl("list").stdout
         ready.wait("it has the sequence", lambda: ready.query(leader, "SELECT last_value FROM invoice") == [(100,)])
         refused = ready.pgctl("upgrade", "--back", "--force", timeout=120)
         assert refused.returncode == 1 and "table public.made_since" in refused.stderr, refused.stdout + refused.stderr

@@ -124,7 +124,7 @@ class LiveUpgrade:
     def choose_private_port(self) -> int:
         return 50432
 
-    def watch(self, until: float, source: Upstream | None, report_missing: object) -> None:
+    def watch(self, until: float, source: Upstream, report: object, *, is_kept: bool) -> None:
         while not self._local.cancelled() and self._local.is_running():
             sleep(0.2)
 

@@ -490,7 +490,8 @@ def rollback_state(picture: Picture) -> str | None:
         return f"There is no rollback to PostgreSQL {upgrade.former} any more{fault_suffix}" if was_ended_by_fault else None
     if upgrade.rollback_step != Step.FOLLOWING:
         return f"{keeper_clause}, and does not follow{fault_suffix}"
-    return upgrade_status.broken_rollback(picture.cluster) or (
+    shortfall = upgrade_status.broken_rollback(picture.cluster) or upgrade_status.unverified_rollback(picture.cluster)
+    return shortfall or (
         f"{keeper_clause}, and {upgrade_status.keeper_state(picture)}: "
         "`pgctl upgrade --back` rolls back to it, `pgctl upgrade --finish` makes it a standby"
     )

@@ -95,7 +95,7 @@ class JobState:
     upgrade: UpgradeProgress | None = None
     """The member key shows this progress, if the job is a part of a live upgrade."""
     missing: str | None = None
-    """What the former major version lacks for a rollback, as the job that watches it has found; None until that is known."""
+    """What the local subscriber of a major upgrade lacks, as the job that watches it has found; None until that is known."""
     taken: Owns | None = None
     """What the job has come to own while it ran. It is None if the job still owns what its kind declares."""
     progressed_at: Instant | None = field(default=None, compare=False)

@@ -49,6 +49,15 @@ def broken_rollback(cluster: Cluster) -> str | None:
     return f"{keeper_clause}, and does not have everything: {plan.missing}" if plan.keeper and plan.missing else None
 
 
+def unverified_rollback(cluster: Cluster) -> str | None:
+    """Says why it is not known whether the member that is kept for a rollback has everything; None if that is known."""
+    plan = cluster.upgrade
+    keeper = cluster.member(plan.keeper)
+    if keeper is None or keeper.upgrade is None:
+        return None
+    return f"{plan.keeper} keeps PostgreSQL {plan.former}, and may not have everything: it is {keeper.upgrade}"
+
+
 def progress(cluster: Cluster) -> str | None:
     """Returns what each member does for the upgrade, and the replication lag; None if there is neither."""
     parts = [f"{member.name}: {member.upgrade}" for member in cluster.members if member.upgrade is not None]

@@ -21,6 +21,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds, show_count
 from pgctl.upgrade.agent.on_server import archiver, data_upgrade, live_upgrade
 from pgctl.upgrade.operations import ARCHIVE_LAST_WAL
+from pgctl.upgrade.postgresql.difference_watch import Findings
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.rules.jobs import (
     BuildUpgrade,
@@ -154,18 +155,22 @@ def follow(steps: Steps, job: FollowUpgrade) -> None:
 
 
 def watch(steps: Steps, job: WatchUpgrade) -> None:
-    """Watches the apply workers of the local subscriber, and fails if replication stops while the server runs."""
-    reported: str | None = None
+    """Publishes what the local subscriber lacks, and fails if replication stops while the server runs.
 
-    def report_missing(missing: str) -> None:
-        nonlocal reported
-        if missing != reported:
-            reported = missing
-            steps.change(lambda state: replace(state, missing=missing))
-            steps.wake()
+    A difference does not end an upgrade here, because it may be undone before the handover, as with a staging table.
+    """
+
+    def report(findings: Findings) -> None:
+        phase = findings.doubt
+        if findings.missing and not job.is_kept:
+            phase = f"cannot take over unless this is undone: {findings.missing}"
+        steps.change(
+            lambda state: replace(state, missing=findings.missing, upgrade=UpgradeProgress(phase) if phase else None)
+        )
+        steps.wake()
 
     try:
-        live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT), job.source, report_missing)
+        live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT), job.source, report, is_kept=job.is_kept)
     except ServerError:
         if not steps.cancelled() and steps.server.is_running():  # the rules start a server that has ended
             raise

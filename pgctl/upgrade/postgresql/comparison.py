@@ -1,11 +1,12 @@
 """`Comparison` finds what a subscriber of another major version lacks: objects, rights or rows.
 
-The handover uses it, and so does the member that keeps the former version for a rollback.
+The handover uses it, and so does the subscriber's agent (`difference_watch`).
 """
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from pgctl.model.server import agent_files
 from pgctl.postgresql.sql.connection import Connection
@@ -25,6 +26,18 @@ _SMALL_TABLE_BYTES = 1024**2
 """A table up to this size takes milliseconds to read."""
 _POLL_INTERVAL = Seconds(0.002)
 _RETRY_INTERVAL = Seconds(2.0)
+
+
+class Unverified(NamedTuple):
+    """This relation is not known to be equal on both servers."""
+
+    database: str
+    relation: Relation
+    stamp: Stamp
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.database, self.relation.name
 
 
 @dataclass
@@ -53,8 +66,8 @@ class Comparison:
         schema_text = following_session.row("SELECT pg_read_file(%s)", [agent_files.SCHEMA.name], until)[0]
         definitions.require_unchanged(definitions.loads(agent_files.SCHEMA.name, schema_text), open_sessions, until, hint)
 
-    def unverified(self, until: Instant) -> list[tuple[str, Relation, Stamp]]:
-        """Returns each relation that is not known to be equal, with its database and its stamp. Raises ServerError."""
+    def unverified(self, until: Instant) -> list[Unverified]:
+        """Returns each relation that is not known to be equal. Raises ServerError."""
         found = []
         for database, session in self.following.items():
             if database not in self._relations:  # the subscriber's schema does not change
@@ -63,23 +76,29 @@ class Comparison:
             for relation in self._relations[database]:
                 stamp = stamps.get(relation.name)  # without one it was dropped, which is a change of the schema
                 if stamp is not None and stamp != self._equal_at.get((database, relation.name)):
-                    found.append((database, relation, stamp))
+                    found.append(Unverified(database, relation, stamp))
         return found
 
-    def compare_while_writable(self, deadline: Callable[[], Instant], meter: Meter) -> None:
-        """Compares the unverified tables, and copies the views that differ. Each relation renews the deadline.
+    def compare_while_writable(self, deadline: Callable[[], Instant], meter: Meter) -> dict[str, float]:
+        """Compares the unverified tables, and copies the views that differ. Returns the seconds that each large one took.
 
-        A small table whose transactions allow no matching point stays unverified. Raises Difference, and ServerError.
+        Each relation renews the deadline. A small table whose transactions allow no matching point stays unverified. Raises
+        Difference, and ServerError.
         """
         unverified = self.unverified(deadline())
         if unverified:
             meter.begin("comparing", tables=len(unverified), size=sum(relation.bytes for _, relation, _ in unverified))
+        seconds = {}
         for database, relation, stamp in unverified:
+            started_at = self.clock.now()
             if relation.is_view:
                 self._compare_at_rest(database, relation, deadline())
-            if relation.is_view or self._compare_table(database, relation, deadline()):
+            if relation.is_view or self.compare_table(database, relation, deadline()):
                 self._equal_at[database, relation.name] = stamp
+            if relation.is_view or relation.bytes > _SMALL_TABLE_BYTES:
+                seconds[f"{relation.name} of {database}"] = self.clock.now() - started_at
             meter.count_table(relation.bytes)
+        return seconds
 
     def compare_after_writes_stop(self, until: Instant) -> None:
         """Does the same once the subscriber has all changes, and there are no more. Raises Difference, and ServerError."""
@@ -87,15 +106,7 @@ class Comparison:
             self._compare_at_rest(database, relation, until)
             self._equal_at[database, relation.name] = stamp
 
-    def compare_altered(self, until: Instant) -> None:
-        """Compares the tables that a statement has altered, and that were not compared since. Raises as the others."""
-        for database, relation, stamp in self.unverified(until):
-            known = self._equal_at.get((database, relation.name))
-            is_new = stamp.is_altered and (known is None or known.catalog_xids != stamp.catalog_xids)
-            if is_new and not relation.is_view and self._compare_table(database, relation, until):
-                self._equal_at[database, relation.name] = stamp
-
-    def _compare_table(self, database: str, table: Relation, until: Instant) -> bool:
+    def compare_table(self, database: str, table: Relation, until: Instant) -> bool:
         """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError."""
         is_small = table.bytes <= _SMALL_TABLE_BYTES
         if is_small and self._has_same_digest(database, table, until):

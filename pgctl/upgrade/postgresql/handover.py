@@ -5,7 +5,8 @@ tables, and `wait_for_low_lag` lets the subscriber catch up. During these steps 
 replication, renews the deadline.
 
 Once writes have stopped, `transfer_last_changes` waits for the last commit, and copies what logical replication omits. It
-compares only those relations again whose stamp has changed (`rows`).
+compares only those relations again whose stamp has changed (`rows`). Writes are not stopped while a large one keeps changing
+its stamp, so the pause does not grow with the data.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,9 +27,11 @@ from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 
 _POLL_INTERVAL = Seconds(0.005)
 _ACCEPTABLE_LAG = 1.0
-"""Writes are stopped only once the subscriber catches up within so many seconds."""
+"""Writes are stopped only once the subscriber catches up within so many seconds, and the latest comparison took no more."""
 _CATCH_UP_ATTEMPTS = 30
 """The handover is given up if the subscriber needs more than `_ACCEPTABLE_LAG` in this many attempts to catch up."""
+_SLOW_COMPARISONS = 5
+"""It is also given up after so many comparisons that took longer."""
 _ROLLBACK_HINT = "Undo that, and request the rollback again; or stay with the version that runs."
 _LIMITED_SHUTDOWN = "SELECT 1 FROM pg_settings WHERE name = 'wal_sender_shutdown_timeout' AND setting <> '-1'"
 _WAL_END_AND_IDENTIFIER = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
@@ -67,8 +70,8 @@ class Handover:
     def compare(self, until: Instant) -> None:
         """Compares the schema and the rows of both servers while clients write, and prepares the subscriber.
 
-        The subscriber begins to confirm each commit at once, and gets the passwords, materialized views and transaction ids.
-        Raises ServerError if the two differ.
+        The subscriber begins to confirm each commit at once, and gets the materialized views. Raises ServerError if the two
+        differ.
         """
         deadline = sessions.renewable_deadline(self.clock, until)
         meter = Meter(self.clock, self.report)
@@ -78,7 +81,6 @@ class Handover:
         self._wait_for_changes(deadline, meter)
         subscriber.enable_synchronous_commit(self.following.values(), deadline())
         self._compare_rows(deadline)
-        unreplicated.copy_all_but_sequences(self.serving, self.following, deadline())
         self._conf_loaded_at = self._read_conf_load_time(deadline())
 
     def wait_for_low_lag(self, until: Instant) -> None:
@@ -87,10 +89,20 @@ class Handover:
         This is the last step while clients write. It spares them a write downtime for a handover that would fail.
         """
         deadline = sessions.renewable_deadline(self.clock, until)
+        slow_comparisons = 0
         for _ in range(_CATCH_UP_ATTEMPTS):
             if self._read_schema_stamps(deadline()) != self._schema_stamps:
                 self._wait_for_same_objects(deadline())
-            self._compare_rows(deadline)
+            seconds = self._compare_rows(deadline)
+            if sum(seconds.values()) > _ACCEPTABLE_LAG:
+                slow_comparisons += 1
+                if slow_comparisons < _SLOW_COMPARISONS:
+                    continue
+                raise ServerError(
+                    f"{max(seconds, key=seconds.__getitem__)} keeps changing, and clients would wait while it is compared",
+                    hint="Give a table a primary key, or stop refreshing a materialized view. Then try again.",
+                )
+            unreplicated.copy_all_but_sequences(self.serving, self.following, deadline())
             started_at = self.clock.now()
             self._wait_for_changes(deadline, Meter(self.clock, self.report))
             if self.clock.now() - started_at < _ACCEPTABLE_LAG:
@@ -200,9 +212,9 @@ class Handover:
 
         sessions.retry(self.clock, check)
 
-    def _compare_rows(self, deadline: Callable[[], Instant]) -> None:
+    def _compare_rows(self, deadline: Callable[[], Instant]) -> dict[str, float]:
         try:
-            self._comparison.compare_while_writable(deadline, Meter(self.clock, self.report))
+            return self._comparison.compare_while_writable(deadline, Meter(self.clock, self.report))
         except QueryFailed:
             self._require_same_schema(deadline())  # a change of the schema is the likely cause, and says more
             raise

@@ -26,9 +26,9 @@ from pgctl.primitives.units import Instant, Seconds, show_bytes
 from pgctl.upgrade import changed_functions
 from pgctl.upgrade.objects import IS_USER_RELATION
 from pgctl.upgrade.postgresql import build, definitions, directories, publisher, sessions, subscriber, unreplicated, watch
+from pgctl.upgrade.postgresql.difference_watch import DifferenceWatch, Findings
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.meter import Meter, Report
-from pgctl.upgrade.postgresql.rollback_watch import RollbackWatch
 from pgctl.upgrade.postgresql.sessions import Connect
 from pgctl.upgrade.postgresql.watch import Watch
 
@@ -77,20 +77,18 @@ class LiveUpgrade:
         self._wait_for_workers(len(subscription_start.databases), until)
         self._analyze(until)
 
-    def watch(self, until: Instant, source: Upstream | None, report_missing: Callable[[str], None]) -> None:
-        """Watches the apply workers of the local subscriber until the job is cancelled or the server ends.
+    def watch(self, until: Instant, source: Upstream, report: Callable[[Findings], None], *, is_kept: bool) -> None:
+        """Watches the local subscriber's apply workers, and what it lacks, until the job is cancelled or the server ends.
 
-        `source` is the new version's primary if the local server is kept for a rollback (`rollback_watch`). `until` limits
-        only the login. Raises ServerError if replication has stopped.
+        `until` limits only the login. Raises ServerError if replication has stopped.
         """
-        with self._connect_local(until)(_DEFAULT_DATABASE) as conn, ExitStack() as stack:
-            watchers: list[Watch | RollbackWatch] = [Watch(self.instance, conn)]
-            if source is not None:
-                watchers.append(stack.enter_context(closing(RollbackWatch(self.instance, source, report_missing))))
+        differences = DifferenceWatch(self.instance, source, report, is_kept)
+        with self._connect_local(until)(_DEFAULT_DATABASE) as conn, closing(differences):
+            workers = Watch(self.instance, conn)
             try:
                 while not self.instance.cancelled():
-                    for watcher in watchers:
-                        watcher.poll()
+                    workers.poll()
+                    differences.poll()
                     self.instance.clock.sleep(_POLL_INTERVAL)
             except ServerError:
                 if not conn.closed:  # a closed session means that the server has ended, which is no error here

@@ -29,16 +29,24 @@ _ROWS_PER_FETCH = 1000
 _IS_COMPARED = f"c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND {IS_USER_RELATION}"
 _RELATIONS = f"""
 SELECT {QUALIFIED_NAME}, c.relkind = 'm', pg_table_size(c.oid), (
-  SELECT coalesce(string_agg('t.' || quote_ident(attname), ', ' ORDER BY attnum), '') FROM pg_attribute
+  SELECT coalesce(string_agg(format(CASE atttypid WHEN 'pg_lsn'::regtype THEN $$t.%I - '0/0'$$ ELSE 't.%I' END, attname),
+    ', ' ORDER BY attnum), '') FROM pg_attribute
   WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND (attgenerated = '' OR atttypid <> 'tsvector'::regtype))
 FROM pg_class c WHERE {_IS_COMPARED} ORDER BY c.oid"""
-"""Returns the fields of `Relation`. A generated tsvector is left out: each version computes it for its own text search."""
+"""Returns the fields of `Relation`. A generated tsvector is left out: each version computes it for its own text search.
+
+A pg_lsn is compared as a number, because version 19 prints it with more digits.
+"""
 _STAMPS = f"""
 WITH written (relation, xid) AS (
   SELECT attrelid, xmin FROM pg_attribute WHERE attrelid >= 16384 AND attnum > 0
   UNION ALL SELECT adrelid, xmin FROM pg_attrdef
+  UNION ALL SELECT adrelid, p.xmin FROM pg_attrdef f JOIN pg_depend ON (classid, objid) = (f.tableoid, f.oid)
+    JOIN pg_proc p ON (refclassid, refobjid) = (p.tableoid, p.oid)
+    JOIN pg_attribute ON (attrelid, attnum, attgenerated) = (adrelid, adnum, 's')
   UNION ALL SELECT typrelid, xmin FROM pg_type WHERE typrelid >= 16384
-  UNION ALL SELECT attrelid, e.xmin FROM pg_attribute JOIN pg_enum e ON enumtypid = atttypid
+  UNION ALL SELECT attrelid, e.xmin FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+    JOIN pg_enum e ON enumtypid = coalesce(nullif(typelem, 0), nullif(typbasetype, 0), t.oid)
   UNION ALL SELECT c.oid, n.xmin FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
   UNION ALL SELECT oid, xmin FROM pg_class WHERE relkind = 'm')
 SELECT {QUALIFIED_NAME}, w.xids,
@@ -137,7 +145,8 @@ def copy_view(serving: Connection, following: Connection, view: Relation, until:
     """Gives the subscriber's materialized view the rows of the serving server's. Raises ServerError.
 
     REFRESH would compute other rows: from later data, in another time zone, or from an unlogged table that is empty there.
-    No statement inserts into such a view, so for the length of one transaction the catalog calls it a table.
+    No statement inserts into such a view, so for the length of one transaction the catalog calls it a table. That is safe,
+    because both are stored alike, the REFRESH locks out all others until the end, and an error or a crash undoes it all.
     """
     name = view.name.replace("%", "%%")
     with _transaction(serving, until, "READ COMMITTED"), _transaction(following, until, "READ COMMITTED"):

@@ -80,8 +80,10 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
 class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, backs_off=False):
     """Watches the logical replication into the local server until it is cancelled, and fails if replication stops."""
 
-    source: Upstream | None = None
-    """If the local server is kept for a rollback: the new version's primary, with which the job keeps comparing it."""
+    source: Upstream = Upstream("", "", 0)
+    """The primary, with which the job keeps comparing the local server."""
+    is_kept: bool = False
+    """The local server is kept for a rollback."""
 
 
 class FallBack(Job, name="fall back", owns=Owns.SERVER):

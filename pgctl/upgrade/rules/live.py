@@ -223,7 +223,7 @@ def _reason_to_stop_watching(view: ReadView, job: WatchUpgrade) -> str | None:
         return _UPGRADE_IS_OVER if view.leads else None
     if _is_subscriber(view) and in_place.leader_serves(view):
         is_keeper = upgrade.keeper == view.me
-        return None if is_keeper == (job.source is not None) else "a rollback begins or has ended"
+        return None if is_keeper == job.is_kept else "a rollback begins or has ended"
     # Without a serving leader the apply workers fail, and that must not end the upgrade.
     return "there is no primary to follow"
 
@@ -392,7 +392,8 @@ def _start_watching(view: ReadView) -> tuple[StartJob, ...]:
 
     Without a serving leader the workers fail, and that must not end the upgrade.
     """
-    return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
+    leader = upstreams.leader_upstream(view)
+    return (StartJob(WatchUpgrade(source=leader)),) if leader and view.job is None and in_place.leader_serves(view) else ()
 
 
 def cancel_job(view: ReadView) -> CyclePlan:

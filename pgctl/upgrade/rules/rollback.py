@@ -123,7 +123,7 @@ def keep_following(view: ReadView) -> CyclePlan:
     if live.has_subscribed(view, closed=True):
         following_plan = upgrade._replace(rollback_step=Step.FOLLOWING, fault="")
         writes = () if upgrade.rollback_step == Step.FOLLOWING else (in_place.write_plan(view, following_plan),)
-        watch = (StartJob(WatchUpgrade(source=leader)),) if leader is not None else ()
+        watch = (StartJob(WatchUpgrade(source=leader, is_kept=True)),) if leader is not None else ()
         return reconcile.extend_plan(reconcile.publish_only(view), *writes, *watch)
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Owns, Rebuild
-from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.server.transitions import Operation
@@ -30,7 +30,7 @@ JOBS: dict[str, Job] = {
     "follow": jobs.FollowUpgrade(),
     "watch": jobs.WatchUpgrade(),
     "keep-following": jobs.FollowUpgrade(conf=ServerConfig(standby=False, closed=True)),
-    "keep-watching": jobs.WatchUpgrade(source=Upstream("b", "", 0)),
+    "keep-watching": jobs.WatchUpgrade(is_kept=True),
     "fall-back": jobs.FallBack(),
     "hand-over": jobs.HandOverUpgrade(),
     "copy-upgrade": jobs.CopyUpgrade(to=17),

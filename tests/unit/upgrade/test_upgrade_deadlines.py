@@ -8,7 +8,7 @@ import pytest
 
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
-from pgctl.upgrade.postgresql import subscriber
+from pgctl.upgrade.postgresql import subscriber, unreplicated
 from pgctl.upgrade.postgresql.handover import Handover
 
 HOUR = 3600
@@ -32,6 +32,11 @@ class Publisher:
 
     def row(self, *_):
         return (lsns.show(100),)
+
+
+@pytest.fixture(autouse=True)
+def nothing_to_copy(monkeypatch):
+    monkeypatch.setattr(unreplicated, "copy_all_but_sequences", Mock())
 
 
 class WithoutSchema(Handover):
@@ -61,6 +66,13 @@ def test_a_handover_that_keeps_clients_waiting_for_too_long_says_so(hours, said)
     server = Publisher(reaches=100)
     server.row = fail_after_a_while
     with pytest.raises(ServerError, match=said):
+        Handover(server, {"shop": server}, {}, server).transfer_last_changes(5)
+
+
+def test_a_time_limit_of_the_shutdown_refuses_the_handover():
+    server = Publisher(reaches=100)
+    server.rows = lambda query, *_: [(1,)] if "wal_sender_shutdown_timeout" in query else []
+    with pytest.raises(ServerError, match="the shutdown would not wait"):
         Handover(server, {"shop": server}, {}, server).transfer_last_changes(5)
 
 
