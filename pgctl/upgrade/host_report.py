@@ -41,11 +41,8 @@ class HostReport:
     """On a primary: why `pg_upgrade --check`, or the trial restore of the schema, could not be run."""
     kept: tuple[str, ...] = ()
     """The data directories of former major versions that are still on the disk."""
-    fixed: str | None = None
-    """Why the data directory is fixed in its place, so that no new one can replace it: it is a mount point, for example.
-
-    It is empty if the directory can be replaced, and None if the agent is too old to report this.
-    """
+    fixed: str = ""
+    """Why no new data directory can replace the present one, which is a mount point, for example; empty if one can."""
     size: int = 0
     """Bytes of all databases."""
     marked: tuple[str, ...] = ()
@@ -62,8 +59,7 @@ class HostReport:
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
-        is_known_replaceable = self.fixed == ""
-        return is_known_replaceable and self.free >= size
+        return not self.fixed and self.free >= size
 
 
 PLUGINS_PARAMETER = "output_plugin_libraries"

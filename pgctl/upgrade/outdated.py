@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-import pgctl
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.units import show_list
 
@@ -26,12 +25,11 @@ class AgentRelease(NamedTuple):
 
     @property
     def outdated(self) -> bool:
-        """Whether another release is installed. An agent from before 1.0 does not say, and counts as outdated."""
-        return self.running != self.installed if self.installed else self.running.startswith("0.")
+        """Whether another release is known to be installed."""
+        return self.installed not in ("", self.running)
 
     def __str__(self) -> str:
-        newer = f"{self.installed} is installed" if self.installed else f"this is {pgctl.__version__}"
-        return f"pgctl {self.running}, and {newer}"
+        return f"pgctl {self.running}, and {self.installed} is installed"
 
 
 def agent_release(answer: PeerStatus) -> AgentRelease:

@@ -20,10 +20,7 @@ def _outdated_agents(reading: Reading) -> Iterator[Finding]:
         if (release := outdated.agent_release(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
-        manual_restart = reading.how_to_update_agents()
-        remedy = reading.command("upgrade") if reading.can_upgrade else manual_restart
-        if not release.installed:
-            remedy = f"install this release on every host, and then {manual_restart}"
+        remedy = reading.command("upgrade") if reading.can_upgrade else reading.how_to_update_agents()
         yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",

@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import NamedTuple
 
 from pgctl.model.server.server_config import Upstream
@@ -148,12 +147,10 @@ class DifferenceWatch:
         stamps = [definitions.read_stamp(session, until) for session in open_sessions.values()]
         stamps += servers.monitor.rows(_USE_OF_OTHER_DATABASES, [list(open_sessions)], until)
         if stamps != self._schema_stamps:
-            all_databases = partial(
-                sessions.in_each_database, sessions.connect_remote(self.instance, self.source, until), until
-            )
-            comparison.require_no_unreplicated_objects(all_databases(), until)
+            connect = sessions.connect_remote(self.instance, self.source, until)
+            comparison.require_no_unreplicated_objects(sessions.in_each_database(connect, until), until)
             try:
-                servers.require_same_schema(all_databases, until)
+                servers.require_same_schema(sessions.in_each_database(connect, until), until)
                 self._missing_in_schema = ""
             except Difference as difference:
                 self._missing_in_schema = _describe(difference)

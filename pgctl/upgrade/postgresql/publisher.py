@@ -48,8 +48,8 @@ _PHYSICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 
 _TABLES_AND_IDENTITY = f"SELECT {QUALIFIED_NAME}, c.relreplident = 'f' OR {HAS_KEY} {USER_TABLES.format('p')}"
 """Returns each permanent table, and whether it has a usable replica identity."""
 _UNPUBLISHED_TABLES = f"""SELECT {QUALIFIED_NAME} {USER_TABLES.format("p")} AND NOT EXISTS (
-  SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
-  WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
+  SELECT FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
+  WHERE pubname = '{PUBLICATION}' AND prrelid = c.oid)"""
 """Returns the permanent tables that the upgrade's publication does not cover; all of them if there is no publication."""
 _PUBLICATION_EXISTS = f"SELECT 1 FROM pg_publication WHERE pubname = '{PUBLICATION}'"
 _REMAINING_SESSIONS = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"

@@ -99,12 +99,6 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
     assert not done and "b: the agent runs pgctl 1.0.1" in result.stdout and "lacks Restart=always" in result.stdout
 
 
-def test_an_agent_that_does_not_know_the_request_to_restart_is_named_and_left_running(prod: FakeCluster) -> None:
-    installed(prod)
-    reports(prod, "b", version="0.1.0")
-    assert "b: the agent runs pgctl 0.1.0" in (said := prod.run("upgrade", "--force").stdout) and "on its host" in said
-
-
 @pytest.mark.parametrize(
     ("unit", "why"),
     [

@@ -52,7 +52,7 @@ def test_a_standby_for_the_new_version_comes_before_a_rollback() -> None:
 def test_the_rollback_says_who_has_a_standby_and_for_how_long_nobody_has() -> None:
     host = HostReport(fixed="", free=9 * MB, size=5 * MB)
     room = rollback.members_with_space(
-        {"a": host, "b": host, "c": host, "d": replace(host, size=10 * MB), "e": "silent", "f": HostReport(free=9)}
+        {"a": host, "b": host, "c": host, "d": replace(host, size=10 * MB), "e": "silent", "f": replace(host, fixed="so")}
     )
     assert room == ("a", "b", "c")
     found = led_by("b")

@@ -531,9 +531,8 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
 
 
 def test_who_can_make_room_for_the_new_version_gets_it() -> None:
-    """An older agent does not say, and may be first; but it copies nothing."""
     three = state(*(member(name, "replica", 1, "streaming") for name in "abc"))
-    hosts = {"a": HOST, "b": replace(HOST, fixed="a volume"), "c": replace(HOST, fixed=None)}
+    hosts = {"a": HOST, "b": replace(HOST, fixed="a volume"), "c": HOST}
     assert major.assign(three, replace(CLEAR, hosts=hosts)) == ("c", ())
     assert checks.obstacles(replace(CLEAR, hosts=hosts)) == ()
 
