@@ -6,10 +6,12 @@ The names of its fields are the keys of the answer to `POST /upgrade-check`.
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
-from pgctl.model.features.upgrade import FORMAT
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.errors import Failure
+
+ABILITIES = 3
+"""This number grows when agents do more for an upgrade's safety. From 3 on they compare all rows, and rebuild indexes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +56,8 @@ class HostReport:
     """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
     pgbackrest: str = ""
     """The installed version of pgBackRest, if the server archives with it."""
-    format: int = FORMAT
-    """The latest protocol version of live upgrades that the member's agent knows; 0 if the agent reports none."""
+    format: int = ABILITIES
+    """The `ABILITIES` of the member's agent."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
@@ -81,13 +83,9 @@ def read_host_report(body: Mapping[str, object]) -> HostReport | None:
     # Every report has this key.
     if "looked_in" not in body:
         return None
-    # These four fields are converted here, and `read_stored` reads the others by their types. A missing `format` must
-    # become 0, and not the field's default.
+    # These three fields are converted here, and `read_stored` reads the others by their types.
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
     rejected = tuple(json_codec.read_stored(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
-    plan_format = json_values.number(body.get("format"))
     failure_line = json_values.text(body.get("not_run"))
     not_run = Failure.parse(failure_line) if failure_line else None
-    return json_codec.read_stored(
-        HostReport, body, extensions=extensions, rejected=rejected, format=plan_format, not_run=not_run
-    )
+    return json_codec.read_stored(HostReport, body, extensions=extensions, rejected=rejected, not_run=not_run)

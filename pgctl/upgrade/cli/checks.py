@@ -115,7 +115,7 @@ CHECKS = (
         "The new version does not continue the old WAL.",
         databases.external_physical_slots,
     ),
-    Check("agent", _ERROR, Method.LIVE, "It would not follow the protocol of the others.", hosts.earlier_agents),
+    Check("agent", _ERROR, Method.BOTH, "It would miss wrong rows and outdated indexes.", hosts.earlier_agents),
     Check("wal-level", _ERROR, Method.LIVE, "The new version could not catch up.", databases.low_wal_level),
     Check(
         "replica-identity",

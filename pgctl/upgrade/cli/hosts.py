@@ -9,12 +9,11 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 from pgctl.model.features import backups
-from pgctl.model.features.upgrade import FORMAT
 from pgctl.model.values import json_values
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
-from pgctl.upgrade.host_report import PLUGINS_PARAMETER, TRUSTED_PLUGINS, HostReport
+from pgctl.upgrade.host_report import ABILITIES, PLUGINS_PARAMETER, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.objects import show_names
 from pgctl.verdict.finding import Finding
 
@@ -37,11 +36,11 @@ def unreachable(reading: Reading) -> Iterator[Finding]:
 
 
 def earlier_agents(reading: Reading) -> Iterator[Finding]:
-    """Reports the agents that do not know this release's format of the upgrade's plan."""
+    """Reports the agents that would not do all that this release promises of an upgrade."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.format < FORMAT:
+        if host.format < ABILITIES:
             remedy = f"install this release on its host, then {reading.command('upgrade')}"
-            yield Finding(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
+            yield Finding(f"{name} runs an earlier release of pgctl", "it does an upgrade in another way", remedy, name)
 
 
 def missing_binaries(reading: Reading) -> Iterator[Finding]:

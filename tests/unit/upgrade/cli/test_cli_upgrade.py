@@ -116,7 +116,7 @@ def test_nothing_is_in_the_way() -> None:
             Method.LIVE,
             "ALTER ROLE app RESET default_",
         ),
-        (b(format=0), "agent", "error", Method.LIVE, "install this release"),
+        (b(format=2), "agent", "error", Method.BOTH, "install this release"),
         (
             shop("open-transaction", Row("7", "idle")),
             "open-transaction",
