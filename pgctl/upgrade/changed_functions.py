@@ -3,7 +3,8 @@
 pg_upgrade keeps every index as it is. So a query that computes a key in the new way would miss the rows whose keys were
 computed in the old way. The module does no I/O.
 
-Source: the release notes of PostgreSQL 14 to 19, and each version's Snowball stemmers and unaccent.rules.
+Source: the release notes of PostgreSQL 14 to 19. They omit some changes, so the results of the immutable functions were also
+compared on 13, 15, 17, 18 and 19.
 """
 
 from collections.abc import Container
@@ -24,13 +25,18 @@ class _Change(NamedTuple):
 
 
 _CHANGES = (
-    # The stemmers of several languages have changed. With ICU and builtin, so have the classes and the case of letters.
-    _Change((18, 19), r'\m(jsonb?_)?to_tsvector"?\s*\(|_?to_tsquery"?\s*\(|\mts_lexize"?\s*\('),
-    _Change((18, 19), r"\m(gin|gist)_trgm_ops\M|\mgist__?ltree_ops\M|\mshow_trgm\M", providers="ib"),
-    _Change((19,), r'\m(soundex|d?metaphone|dmetaphone_alt|daitch_mokotoff)"?\s*\('),
-    # Each version knows more of Unicode.
+    # Each version knows more of Unicode, which also moves the borders of words. 18 and 19 have other stemmers too.
+    _Change(_EVERY_VERSION, r'\m((jsonb?_)?to_tsvector|\w*to_tsquery|ts_lexize)"?\s*\('),
     _Change(_EVERY_VERSION, r'\m(unaccent|normalize|unicode_assigned)"?\s*\(|\mnormalized\M'),
     _Change(_EVERY_VERSION, r'\m(lower|upper|initcap|casefold|regexp_\w+)"?\s*\(|\milike\M| !?~(~?\*)? ', providers="b"),
+    _Change(_EVERY_VERSION, r"\mcitext_(pattern_)?ops\M", providers="b"),
+    _Change((14,), r"\mextract\s*\("),  # it returns a numeric
+    _Change((14,), r"(?c)\\[DW]|\(\^.*\\[1-9]"),  # these classes and back-references of regular expressions match more
+    _Change((15,), r"\d\.\d+ *(year|decade|centur|millenni)"),  # such an interval is rounded to the nearest month
+    _Change((16,), r'\mpow(er)?"?\s*\(| \^ '),  # a numeric power has more digits
+    _Change((18, 19), r"\m(gin|gist)_trgm_ops\M|\mgist__?ltree_ops\M|\mshow_trgm\M", providers="ib"),
+    _Change((19,), r'\m(soundex|d?metaphone|dmetaphone_alt|daitch_mokotoff)"?\s*\('),
+    _Change((19,), r"\mjson_array\s*\(\s*select\M"),  # without rows it is an empty array, and no longer NULL
 )
 
 # This query is completed by `_using`. `roots` are the objects to check, each with its definition, the collations that it
@@ -61,8 +67,11 @@ _COLUMN_ROOTS = f"""SELECT {_COLUMN_NAME}, 'pg_attrdef'::regclass::oid, f.oid, A
   FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum, a.attgenerated) = (a.attrelid, a.attnum, 's')
   WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND {IS_USER_RELATION}
-    AND (f.oid IS NOT NULL OR t.typname ~ '^_?ts(vector|query)$')"""
-"""The stored generated columns, and the columns of text search, which the application has filled by those functions."""
+    AND (f.oid IS NOT NULL OR t.typname ~ '^_?ts(vector|query)$')
+  UNION ALL SELECT 'the partition key of ' || {QUALIFIED_NAME}, c.tableoid, c.oid, partcollation::oid[],
+    pg_get_partkeydef(c.oid) FROM pg_class c JOIN pg_partitioned_table ON partrelid = c.oid"""
+"""The stored generated columns, the columns of text search, which the application has filled by those functions, and the
+partition keys, by which each row has got its partition."""
 
 
 def _using(roots: str, former: int, to: int) -> str:

@@ -25,6 +25,16 @@ CREATE INDEX stored ON docs USING gin (filled); CREATE INDEX lowered ON docs (lo
 CREATE INDEX trigrams ON docs USING gin (body gin_trgm_ops);
 RESET search_path
 """
+RARE_SCHEMA = r"""
+SET search_path = public; CREATE EXTENSION fuzzystrmatch;
+CREATE FUNCTION year(date) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT extract(year FROM $1)::int';
+CREATE FUNCTION due(date) RETURNS timestamp IMMUTABLE LANGUAGE sql AS $$SELECT $1 + interval '1.99 years'$$;
+CREATE TABLE things (day date, body text, rate numeric, squared numeric GENERATED ALWAYS AS (rate ^ 2) STORED);
+CREATE INDEX yearly ON things (year(day)); CREATE INDEX overdue ON things (due(day));
+CREATE INDEX digits ON things (body) WHERE body ~ '\d'; CREATE INDEX no_digits ON things (body) WHERE body ~ '\D';
+CREATE TABLE names (name text) PARTITION BY LIST (soundex(name));
+RESET search_path
+"""
 
 
 def test_only_what_the_versions_change_is_found_and_kept_from_queries(tmp_path: Path, pg_bindir: Path) -> None:
@@ -34,11 +44,14 @@ def test_only_what_the_versions_change_is_found_and_kept_from_queries(tmp_path: 
             return [name.replace("public.", "") for name, _ in conn.rows(query, None, soon())]
 
         conn.rows(SCHEMA, None, soon())
-        assert names(changed_functions.indexes_query(15, 17)) == ["unaccented"]
-        assert names(changed_functions.indexes_query(15, 19)) == ["direct", "nested", "partial", "unaccented"]
-        assert names(changed_functions.columns_query(15, 17)) == ["bare of docs"]
-        assert names(changed_functions.columns_query(17, 18)) == ["bare of docs", "filled of docs"]
+        assert names(changed_functions.indexes_query(15, 17)) == ["direct", "nested", "partial", "unaccented"]
+        assert names(changed_functions.columns_query(15, 17)) == ["bare of docs", "filled of docs"]
         conn.rows(changed_functions.invalidation(15, 19), None, soon())
         assert names(changed_functions.invalidated_query(19)) == ["unaccented", "direct", "nested", "partial"]
         conn.rows("REINDEX INDEX CONCURRENTLY public.direct", None, soon())
         assert "direct" not in names(changed_functions.invalidated_query(19))
+        conn.rows(f"DROP TABLE public.docs; {RARE_SCHEMA}", None, soon())
+        assert names(changed_functions.indexes_query(13, 14)) == ["no_digits", "yearly"]
+        assert names(changed_functions.indexes_query(14, 19)) == ["overdue"]
+        assert names(changed_functions.columns_query(15, 17)) == ["squared of things"]
+        assert names(changed_functions.columns_query(17, 19)) == ["the partition key of names"]
