@@ -17,9 +17,9 @@ from tests.e2e.writer import Writer
 from tests.versions import beside_others
 
 
-def options(purpose: str | None, *, count: int, ttl: int = 10) -> argparse.Namespace:
-    """`--count`, `--dcs`, `--nodes`, `--ttl`; ends with the reason when such a cluster cannot run here."""
-    parser = argparse.ArgumentParser(description=purpose)
+def options(purpose: str | None, *more: argparse.ArgumentParser, count: int, ttl: int = 10) -> argparse.Namespace:
+    """`--count`, `--dcs`, `--nodes`, `--ttl` and `more`; ends with the reason when such a cluster cannot run here."""
+    parser = argparse.ArgumentParser(description=purpose, parents=more)
     parser.add_argument("--count", type=int, default=count, help="how often (%(default)s)")
     parser.add_argument("--dcs", choices=["sqlite", "etcd3", "consul"], default="sqlite")
     parser.add_argument("--nodes", type=int, default=3)

@@ -1,6 +1,8 @@
 """Upgrades to another major version under load, live and in place: how long writes fail, and what is lost.
 
 A live upgrade and its rollback are also measured beside a dark standby, which stays connected and confirms no WAL.
+With --rows it only compares the live upgrade with that of the last release, and with ten times the rows, on three members
+and etcd. scripts/develop/last-release.sh installs that release.
 """
 
 import argparse
@@ -8,6 +10,7 @@ import os
 import signal
 import statistics
 import sys
+import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -15,20 +18,26 @@ from functools import partial
 from pathlib import Path
 
 from bench import lab
+from pgctl.cli.demo import host
 from pgctl.cli.demo import plan as plans
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.postgresql.process import os_processes
 from tests import report
+from tests.e2e import last_release
 from tests.e2e.cluster import Cluster
 from tests.e2e.upgrading import remove_column_marks
 from tests.e2e.writer import Writer
 from tests.signals import send_all
-from tests.versions import later_version
+from tests.versions import beside_others, later_version
 
 WAYS = {"live": ("--no-way-back",), "in place": ("--in-place",)}
 DARK_RATIO = 2.0
 """Beside a dark standby, writes may fail for at most so many times as long as beside a sound one."""
+RELEASE_RATIO = 1.2
+"""Writes may fail for at most so many times as long as with the last release."""
 _COMMAND_WITHIN = 600
+_FILL = """CREATE TABLE filled AS SELECT n, md5(n::text) FROM generate_series(1, {}) n;
+ALTER TABLE filled ADD PRIMARY KEY (n)"""
 
 
 def _prepare(cluster: Cluster) -> None:
@@ -119,9 +128,51 @@ def _compare_dark_with_sound(options: argparse.Namespace) -> None:
     report.count("acknowledged writes lost", sum(lost for *_, lost in (*sound, *dark)))
 
 
+def _measure_filled(options: argparse.Namespace, released: Path, rows: int, *, is_released: bool) -> tuple[float, int]:
+    """A live upgrade of a cluster with so many rows, by the agents and the command of one release."""
+    settings = {**lab.timing(options.ttl), "postgresql": {"parameters": {"wal_level": "logical"}}}
+    with tempfile.TemporaryDirectory(prefix="pgctl-bench-") as directory:
+        bin_dir = beside_others(Path(host.find_postgres()))
+        cluster = last_release.UpdatedCluster(Path(directory, "cluster"), released, bin_dir, settings)
+        if is_released:
+            cluster.pgctl = cluster.released_pgctl
+        else:
+            cluster.updated = set(cluster.names)
+        os.environ |= {"PGUSER": plans.SUPERUSER, "PGPASSFILE": cluster.plan.path("pgpass")}
+        with cluster.running():
+            leader = cluster.wait_leader()
+            cluster.query(leader, _FILL.format(rows))
+            cluster.wait_replayed(leader)
+            return lab.outage(cluster, lambda: _upgrade(cluster, "--to", _later_version(cluster), *WAYS["live"]))
+
+
+def _compare_with_last_release(options: argparse.Namespace) -> None:
+    released = last_release.programs() or sys.exit("the last release is not installed: run scripts/develop/last-release.sh")
+    lab.compile_modules()
+    variants = ((options.rows, True), (options.rows, False), (10 * options.rows, False))
+    gaps: dict[tuple[int, bool], list[float]] = {variant: [] for variant in variants}
+    all_lost = 0
+    for rows, is_released in variants * options.count:  # in turn, so that a change of the machine's load hits all alike
+        gap, lost = _measure_filled(options, released, rows, is_released=is_released)
+        gaps[rows, is_released].append(gap)
+        all_lost += lost
+    report.head("without an acknowledged write in a live upgrade, 3 members on etcd3")
+    for (rows, is_released), values in gaps.items():
+        report.row(f"{last_release.COMMIT if is_released else 'this source'}, {rows} rows", values)
+    former, present, tenfold = gaps.values()
+    report.row("to the last release", [gap / statistics.median(former) for gap in present], RELEASE_RATIO, "times")
+    report.row("with ten times the rows", [gap / statistics.median(present) for gap in tenfold], unit="times")
+    report.count("acknowledged writes lost", all_lost)
+
+
 def main() -> None:
     """Measures and prints."""
-    options = lab.options(__doc__, count=1)
+    parser = argparse.ArgumentParser(add_help=False)
+    parser.add_argument("--rows", type=int, help="compare with the last release, with a table of so many rows")
+    options = lab.options(__doc__, parser, count=1)
+    if options.rows:
+        _compare_with_last_release(options)
+        return
     for way, words in WAYS.items():
         measured = [_measure(options, words) for _ in range(options.count)]
         report.head(f"upgrade to another major version, {way}, {options.nodes} members on {options.dcs}")
