@@ -49,8 +49,15 @@ def unlogged_tables(reading: Reading) -> Iterator[Finding]:
 
 
 def collations(reading: Reading) -> Iterator[Finding]:
-    """Reports members whose collation library has another version than the leader's."""
+    """Reports members whose collation library has another version than the leader's, or than the remote primary's."""
     leader = reading.leader_answer
+    if leader is not None and leader.report.answers_differ and reading.picture.cluster.settings.standby_cluster:
+        yield Finding(
+            "the cluster would give other results than the remote primary, and gets no readers",
+            f"{leader.name} differs from it in a collation version or a parameter",
+            f"remove the difference that `{reading.command('promote-cluster', '--dry-run')}` names",
+            leader.name,
+        )
     for answer in reading.answers:
         difference = hazards.collation_difference(answer, leader)
         if not difference and answer.hazard == Hazard.COLLATION:

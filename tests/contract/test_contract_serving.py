@@ -192,10 +192,12 @@ def test_an_agent_observes_subscriptions_collations_and_dead_addresses(alpha: Me
     if icu:
         alpha.sql('CREATE COLLATION public.sorted FROM "de-x-icu"')
         alpha.sql("CREATE INDEX ON public.carts (name COLLATE public.sorted)")
+        alpha.sql("UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'sorted'")
     with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
         assert "postgres" in observations.databases(conn, soon())
         found = observations.read_database(conn, soon())
     assert (found.collations, found.unlogged_tables) == ({"sorted": icu[0][0]} if icu else {}, ("postgres.public.carts",))
+    assert found.recorded_collations == ({"sorted": "1.0"} if icu else {})
 
     port = alpha.section.port
     proxy = Proxy({"a": "127.0.0.1", "b": "127.0.0.2"}, pooler=True)

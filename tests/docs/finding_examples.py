@@ -299,6 +299,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "collation": (
         read(own={"db1": {"collations": {"en_US.UTF-8": "2.36"}}, "db3": {"collations": {"en_US.UTF-8": "2.41"}}}),
+        read(
+            cluster(settings=read_settings({"standby_cluster": {"host": "old.example"}})[0]),
+            own={"db1": {"answers_differ": True}},
+        ),
     ),
     "subscription": (read(cluster(settings=Settings(synchronous_mode=SyncMode.ON)), own=_SUBSCRIPTION),),
     "unlogged": (on("db1", unlogged_tables=["shop.public.carts"]),),

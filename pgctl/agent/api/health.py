@@ -3,7 +3,8 @@
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role, by a cycle or by the job that promoted it. An
 observation does not count if it is older than two TTLs, or if the process has ended since. A standby is no replica if its
-data have diverged, its replay hangs, or its answers would differ from the leader's.
+data have diverged, its replay hangs, or its answers would differ from the leader's. Nor is a former primary that may
+show commits which it has never acknowledged.
 A server that fails the *probe*, a test login and a test write, passes no check.
 One that has stopped for wraparound is only good for reading. `/leader` needs only the lease.
 """
@@ -89,7 +90,7 @@ def _check_results(
     else:
         roles = _roles_by_lease(snapshot, now, phase, serves_reads=serves_reads)
 
-    serves_as_leader = roles.is_primary or roles.is_standby_leader
+    serves_as_leader = roles.is_primary or (roles.is_standby_leader and not report.answers_differ)
     is_replica = roles.is_replica
     wraparound = snapshot.view.server.wraparound
     is_sync = bool(report.sync_standby)
@@ -148,7 +149,7 @@ def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: 
     """Whether this is a standby that may serve reads, and that meets the query's demands. Raises BadQuery."""
     view = snapshot.view
     is_standby = report.role == Role.REPLICA and not snapshot.promoted
-    may_answer_differently = report.answers_differ or snapshot.awaits_comparison
+    may_answer_differently = report.answers_differ or snapshot.awaits_comparison or snapshot.awaited_standbys
     if not is_standby or view.host.tags.noloadbalance or may_answer_differently or _has_diverged_data(snapshot):
         return False
     if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):

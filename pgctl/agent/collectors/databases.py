@@ -158,12 +158,15 @@ class Databases(Collector):
         """Publishes the failed trials, and what the trials have read in all databases."""
         self._published_failed_trials = self._trials.failures
         collations: dict[str, str] = {}
+        recorded_collations: dict[str, str] = {}
         unlogged_tables: list[str] = []
         for report in self._trials.databases.values():
             collations.update(report.collations or {})
+            recorded_collations.update(report.recorded_collations or {})
             unlogged_tables.extend(report.unlogged_tables or ())
         fields = MemberReport(
             collations=collations,
+            recorded_collations=recorded_collations or None,
             unlogged_tables=tuple(unlogged_tables[:_MAX_PUBLISHED_TABLES]),
             failed_trials=self._trials.failures,
         )

@@ -18,6 +18,7 @@ from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.observations import Observations
 from pgctl.agent.shared.tasks import Tasks, TaskState
+from pgctl.ha.replication import divergence
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, RequestedStop, View
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.reports.etcd_status import EtcdStatus
@@ -26,6 +27,7 @@ from pgctl.model.reports.partner import Contact
 from pgctl.model.server.error_messages import ErrorMessage
 from pgctl.model.server.observations import Lag
 from pgctl.model.server.server_state import Phase, Positions, Postmaster, ServerState
+from pgctl.model.stored import sync
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import Promise
 from pgctl.model.stored.leader_record import LeaderRecord
@@ -63,6 +65,8 @@ class AgentSnapshot:
     """Returns how far the leader's WAL reached at an earlier moment."""
     writable_at: Instant | None = None
     """This is the time of the last cycle that found a running primary in the cluster."""
+    awaited_standbys: frozenset[str] = frozenset()
+    """The synchronous standbys of this server as a primary, until they or a new leader are known to have all its WAL."""
     etcd_members: tuple[EtcdStatus, ...] = ()
     """They are known only if etcd runs on the cluster's own hosts. `dcs` describes the servers of any other DCS."""
     dcs_polled_at: Instant = Instant(0)
@@ -210,6 +214,7 @@ class PublishedState:
             cycle_done_at=view.now if now is None else now,
             rule_since=previous.rule_since if is_same_rule else view.now,
             writable_at=view.now if _has_running_primary(view) else previous.writable_at,
+            awaited_standbys=_awaited_standbys(view, previous.awaited_standbys),
         )
         self._tasks.follow(view)
 
@@ -282,6 +287,22 @@ class PublishedState:
 def _has_running_primary(view: View) -> bool:
     """Whether a primary runs: this server or, according to the DCS, the leader's."""
     return view.server.phase is Phase.PRIMARY or (view.cluster is not None and is_leading(view.cluster.leader_member))
+
+
+def _awaited_standbys(view: View, previous: frozenset[str]) -> frozenset[str]:
+    """Returns `AgentSnapshot.awaited_standbys` after a cycle.
+
+    A commit that waited for these standbys was never acknowledged, but is visible once its server runs as a standby.
+    """
+    server = view.server
+    if server.phase is Phase.PRIMARY:
+        return sync.parse_sync_names(server.sync_names).names if server.queried else previous
+    if not previous or server.phase is not Phase.STANDBY:
+        return previous
+    follows_leader = server.replication_state == "streaming" or divergence.has_diverged(view) is False
+    complete_senders = [sender for sender in server.senders if server.lsn and (sender.flush_lsn or 0) >= server.lsn]
+    is_confirmed = any(sender.confirms_as(name) for sender in complete_senders for name in previous)
+    return frozenset() if follows_leader or is_confirmed else previous
 
 
 def _with_view(last: AgentSnapshot, view: View, **changes: Any) -> AgentSnapshot:

@@ -197,6 +197,8 @@ class MemberReport(NamedTuple):
     """The subscriptions that confirm rows to their publisher before a standby has them."""
     collations: Mapping[str, str] | None = None
     """The library's version for the locale of each database, and for each collation that an index names."""
+    recorded_collations: Mapping[str, str] | None = None
+    """The version that the catalogs record for those of `collations` whose library has another one."""
     proxy: ProxyProbe | None = None
     """The addresses of the proxies and poolers that do not work, and the members that no proxy reaches."""
     installed: str | None = None
@@ -212,7 +214,7 @@ class MemberReport(NamedTuple):
     result_parameters: Mapping[str, str] | None = None
     """The parameters that change the results of queries, if they do not have their default. One set by role is empty."""
     answers_differ: bool | None = None
-    """A collation or a parameter would give its readers other results than the leader's, so it fails `/replica`."""
+    """A collation or a parameter would give its readers other results than the primary's, so it fails `/replica`."""
     damaged_pages: tuple[Page, ...] | None = None
     """The pages that the server has complained of, and that still fail their checksum."""
     holds_address: bool | None = None

@@ -1,6 +1,6 @@
 """Lists the parameters of PostgreSQL that change what a query returns or stores, and makes their values comparable. Pure.
 
-Source: PostgreSQL 15, 20.11 Client Connection Defaults; 20.13 Version and Platform Compatibility.
+Source: PostgreSQL 15, 20.11 Client Connection Defaults; 20.13 Version and Platform Compatibility; F.35 pg_trgm.
 """
 
 from collections.abc import Container, Mapping
@@ -10,6 +10,7 @@ from pgctl.primitives.units import parse_bool
 DEFAULTS = {
     "array_nulls": "on",
     "bytea_output": "hex",
+    "client_encoding": "utf8",
     "datestyle": "iso, mdy",
     "default_text_search_config": "simple",
     "default_transaction_isolation": "read committed",
@@ -19,6 +20,9 @@ DEFAULTS = {
     "lc_monetary": "c",
     "lc_numeric": "c",
     "lc_time": "c",
+    "pg_trgm.similarity_threshold": "0.3",
+    "pg_trgm.strict_word_similarity_threshold": "0.5",
+    "pg_trgm.word_similarity_threshold": "0.6",
     "quote_all_identifiers": "off",
     "row_security": "on",
     "search_path": '"$user", public',
@@ -60,6 +64,8 @@ def _normalized(name: str, value: str) -> str:
     if name == "timezone":
         zone = value.removeprefix("etc/")
         return "utc" if zone in ("utc", *_UTC) else value
+    if name == "client_encoding":
+        return value.replace("-", "").replace("_", "").replace("unicode", "utf8")
     if name == "datestyle":
         return {"iso": "iso, mdy", "mdy": "iso, mdy", "dmy": "iso, dmy", "ymd": "iso, ymd"}.get(value, value)
     if name.startswith("lc_"):  # the encoding does not change a format

@@ -54,9 +54,6 @@ _STATE_PRECEDENCE = (
     RemoteState.STOPPED,
 )
 """If the remote primary has several hosts, the first of these states that any host has counts for all."""
-_RECORDED_COLLATIONS = """
-SELECT coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate), datcollversion
-FROM pg_database d WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)"""
 _RECORDED_COLLATIONS_BEFORE_15 = """
 SELECT datcollate::text, collversion FROM pg_database JOIN pg_collation c
 ON collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', ''))
@@ -139,20 +136,21 @@ def _hazard_and_losses(services: SharedServices, cluster: Cluster) -> tuple[str 
     cluster_hazard = hazards.of_standby_cluster(cluster) or ""
     own_status = PeerStatus(services.name, reachable=True, hazard=cluster_hazard, report=published.observations)
     try:
-        assumed_report = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())
+        recorded = _recorded_collations_before_15(services.server.configured())
     except ServerError as error:
         return f"could not read its catalogs ({error.message})", promotion_losses.of_any_switchover(own_status.report)
+    assumed_report = MemberReport(collations={**recorded, **(own_status.report.recorded_collations or {})}, failed_trials=())
     remote_status = PeerStatus(remote_primary.NAME, reachable=True, report=assumed_report)
     hazard = hazards.of_promotion(cluster, own_status, remote_status) or hazards.why_unknown(own_status)
     return hazard, promotion_losses.of_any_switchover(own_status.report)
 
 
-def _recorded_collations(instance: Instance) -> dict[str, str]:
-    """Returns the recorded collation version of each locale for which this host has another one. Raises ServerError."""
+def _recorded_collations_before_15(instance: Instance) -> dict[str, str]:
+    """Stands in for the databases' recorded versions, which PostgreSQL keeps only from 15 on. Raises ServerError."""
     deadline = instance.after(_WORK_WITHIN)
     with connection.local(instance, "inspection", deadline) as conn:
-        query = _RECORDED_COLLATIONS if conn.server_version >= 150000 else _RECORDED_COLLATIONS_BEFORE_15
-        return {str(locale): str(version) for locale, version in conn.rows(query, None, deadline)}
+        rows = conn.rows(_RECORDED_COLLATIONS_BEFORE_15, None, deadline) if conn.server_version < 150000 else []
+        return {str(locale): str(version) for locale, version in rows}
 
 
 def _probe_all_hosts(instance: Instance, upstream: Upstream) -> tuple[RemoteState, Lsn]:

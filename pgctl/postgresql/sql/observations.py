@@ -39,6 +39,10 @@ SELECT DISTINCT datcollate::text, (
     SELECT pg_collation_actual_version(oid) FROM pg_collation
     WHERE collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', '')) LIMIT 1
 ) FROM pg_database"""
+_RECORDED_COLLATIONS = """
+SELECT coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate), datcollversion
+FROM pg_database d WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)"""
+"""From PostgreSQL 15 on, this lists the recorded version of each database locale whose library has another one."""
 
 _DATABASES_TO_INSPECT = """
 SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid"""
@@ -47,7 +51,7 @@ SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND dat
 Templates are left out, because a session in one holds up CREATE DATABASE.
 """
 _INDEXED_COLLATIONS = """
-SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
+SELECT collname, pg_collation_actual_version(oid), collversion FROM pg_collation
 WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
 _UNLOGGED_TABLES = """
 SELECT format('%I.%I.%I', current_database(), nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
@@ -148,9 +152,11 @@ def read_database(conn: Connection, deadline: Instant) -> MemberReport:
 
     Raises ServerError.
     """
-    collations = {name: version for name, version in conn.rows(_INDEXED_COLLATIONS, None, deadline) if version}
+    versions = conn.rows(_INDEXED_COLLATIONS, None, deadline)
     return MemberReport(
-        collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED_TABLES, None, deadline))
+        collations={name: version for name, version, _ in versions if version},
+        recorded_collations={name: recorded for name, version, recorded in versions if recorded and recorded != version},
+        unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED_TABLES, None, deadline)),
     )
 
 
@@ -161,6 +167,9 @@ def read(conn: Connection, deadline: Instant) -> MemberReport:
     """
     versions = conn.rows(_COLLATIONS if conn.server_version >= 150000 else _COLLATIONS_BEFORE_15, None, deadline)
     subscriptions = tuple(Subscription(*row) for row in conn.rows(_ASYNC_SUBSCRIPTIONS, None, deadline))
+    recorded = conn.rows(_RECORDED_COLLATIONS, None, deadline) if conn.server_version >= 150000 else []
     return MemberReport(
-        async_subscriptions=subscriptions, collations={locale: version for locale, version in versions if version}
+        async_subscriptions=subscriptions,
+        collations={locale: version for locale, version in versions if version},
+        recorded_collations=dict(recorded) or None,
     )

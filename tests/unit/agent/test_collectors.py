@@ -15,7 +15,9 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.partner import Contact, Report
 from pgctl.model.server.server_state import Phase, Postmaster, ServerState
+from pgctl.model.settings.pair_setting import Pair
 from pgctl.postgresql.server import Server
 from pgctl.primitives.net import Response
 from pgctl.rest.calls import CallResult
@@ -36,6 +38,7 @@ class Standby:
         self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
         self.services.tasks = SteppedTasks(self.services.clock)
         self.services.tasks.start(task for task in table.tasks(self.services) if task.name == "hazard")
+        self.settings = None
         self.observe(collations={"de_DE": "2.41"}, failed_trials=())
 
     def observe(self, **fields):
@@ -44,7 +47,8 @@ class Standby:
     def hazard(self, leader, version=None, **own):
         """After some seconds in which that leader answers with that version, or not at all."""
         own = {"failed_trials": [], **own}
-        cluster, published = site.cluster("a", "b", "c", leader=leader), self.services.published_state
+        cluster = site.cluster("a", "b", "c", leader=leader, settings=self.settings)
+        published = self.services.published_state
         answers = (
             {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version}, **own)} if version else {}
         )
@@ -93,6 +97,37 @@ def test_a_new_standby_gets_no_readers_until_one_comparison_was_attempted():
         published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
         comparison.task.work()
         assert seen == [True] and not comparison.is_awaited(view)
+
+
+def test_a_standby_cluster_gets_no_readers_while_it_differs_from_its_partner():
+    standby = Standby()
+    standby.settings = snapshots.STANDBY_CLUSTER._replace(pair=Pair("id", "east"))
+    published = standby.services.published_state
+
+    def differs(rounds, **findings):
+        published.contact = Contact("id", Report("id", "east", "e1", accepts_writes=bool(findings), findings=findings))
+        for _ in range(rounds):
+            standby.observe(collations={"de_DE": "2.41"}, failed_trials=(), result_parameters={})
+            standby.services.tasks.bring_forward("hazard")
+            assert standby.hazard("b") == ""
+        return bool(published.observations.answers_differ)
+
+    assert differs(1, collations={"de_DE": "2.36"}) and differs(1), "a partner that is no primary says nothing"
+    assert not differs(1, collations={"de_DE": "2.41"})
+    tokyo = {"timezone": "asia/tokyo"}
+    assert not differs(3, result_parameters=tokyo) and differs(8, result_parameters=tokyo)
+    assert not differs(1, result_parameters={})
+
+
+@pytest.mark.parametrize(("settings", "answers_differ"), [(snapshots.STANDBY_CLUSTER, True), (None, None)])
+def test_a_standby_that_agrees_with_a_standby_leader_shares_its_difference(settings, answers_differ):
+    standby = Standby()
+    standby.settings = settings
+    assert standby.hazard("a", "2.41", answers_differ=True) == ""
+    assert standby.services.published_state.observations.answers_differ is answers_differ
+    standby.hazard("a", "2.41")
+    standby.services.tasks.see(standby.services.published_state.last_view, 60)
+    assert not standby.services.published_state.observations.answers_differ
 
 
 def test_the_leader_has_no_hazard():

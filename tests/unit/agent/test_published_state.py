@@ -1,11 +1,16 @@
 """The state that the REST API reads: swapped as a whole, with the lease beside the view."""
 
+from dataclasses import replace
+
+import pytest
+
 from pgctl.agent.api import routes
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import Phase, WalSender
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 
@@ -76,3 +81,29 @@ def test_a_server_whose_process_has_ended_is_stopping_before_a_cycle_sees_it() -
 
 def healthy(path: str, found: AgentSnapshot) -> bool:
     return routes.answer(routes.parse_request("GET", path), found, Instant(10), Wall(5010)).status == 200
+
+
+def sender(name, lsn):
+    return WalSender("replicator", name, None, "streaming", "async", 0, flush_lsn=lsn)
+
+
+@pytest.mark.parametrize(
+    ("sync_names", "changes", "fork", "is_awaiting"),
+    [
+        ("b", {}, None, True),
+        ("", {}, None, False),
+        ("b", {"replication_state": "in archive recovery"}, None, True),
+        ("b", {"replication_state": "streaming"}, None, False),
+        ("b", {"senders": (sender("b", snapshots.END),)}, None, False),
+        ("b", {"senders": (sender("b", snapshots.END - 1), sender("c", snapshots.END))}, None, True),
+        ("b", {}, snapshots.END, False),
+        ("b", {}, snapshots.END - 1, True),
+    ],
+)
+def test_a_former_primary_awaits_evidence_that_its_commits_last(sync_names, changes, fork, is_awaiting) -> None:
+    published_state = snapshots.blank()
+    standby = snapshots.standby(**{"replication_state": None} | changes)
+    history = fork and TimelineHistory(4, (Switch(3, fork),))
+    published_state.set_decision(replace(view(10), server=replace(snapshots.primary(), sync_names=sync_names)), decision(""))
+    published_state.set_decision(replace(view(20), server=standby, upstream_history=history), decision(""))
+    assert bool(published_state.read().awaited_standbys) is is_awaiting

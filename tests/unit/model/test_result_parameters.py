@@ -15,6 +15,7 @@ def differences(one, other, left_out=()):
         {"timezone": "Etc/UTC", "datestyle": "ISO,MDY", "lc_time": "C.UTF-8", "lc_numeric": "POSIX", "work_mem": "1GB"},
         {"timezone": "GMT", "row_security": "true", "search_path": "$user,public", "datestyle": "iso"},
         {"default_text_search_config": "pg_catalog.simple", "default_transaction_isolation": "READ COMMITTED"},
+        {"client_encoding": "UTF-8", "pg_trgm.similarity_threshold": 0.3},
     ],
 )
 def test_another_spelling_of_the_default_is_no_difference(files):
