@@ -118,6 +118,10 @@ def _may_have_consumer(view: ReadView, slot: Slot) -> bool:
     """Returns whether a consumer may need this inactive unknown or saved slot, and the server can still afford it."""
     if not (unknown_slots.has_had_consumer(view, slot) or slot.name in lost_slots.saved_copies(view).values()):
         return unknown_slots.awaits_first_use(view, slot)
+    return _is_affordable(view, slot)
+
+
+def _is_affordable(view: View, slot: Slot) -> bool:
     ids = view.server.wraparound
     uses_up_ids = ids is not None and ids.age >= CRITICAL_AGE and (ids.holder, ids.holder_name) == (Holder.SLOT, slot.name)
     return not uses_up_ids and not _exceeds_free_space(view, slot.restart_lsn)
@@ -182,14 +186,13 @@ def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
 def _is_left_alone(view: ReadView, slot: Slot) -> bool:
     """Returns whether the slot is the placeholder of a lost one, or a failover slot, which PostgreSQL manages.
 
-    There are two cases in which the agent does manage a failover slot:
-    - A standby cluster has no use for a slot that is recorded as lost, since it only retains WAL. The agent may drop it,
-      unless PostgreSQL has synchronized it: PostgreSQL lets nobody drop such a slot.
-    - A standby's own slot keeps PostgreSQL from synchronizing the leader's slot of the same name.
+    The agent does manage a failover slot that a standby cluster has lost, that a primary must give up as unknown,
+    or that keeps a standby from synchronizing the leader's. PostgreSQL lets nobody drop a synchronized slot on a standby.
     """
-    is_lost_in_standby_cluster = view.settings.standby_cluster is not None and slot.name in lost_slots.names(view)
-    if is_lost_in_standby_cluster:
+    if view.settings.standby_cluster is not None and slot.name in lost_slots.names(view):
         return slot.synced
+    if slot.failover and view.server.phase is Phase.PRIMARY and unknown_slots.has_had_consumer(view, slot):
+        return _is_affordable(view, slot)
     return lost_slots.is_placeholder(view, slot) or (slot.failover and not logical_slots.blocks_slot_sync(view, slot))
 
 

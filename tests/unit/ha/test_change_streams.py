@@ -97,8 +97,12 @@ def test_a_slot_that_is_removed_from_the_settings_is_dropped_although_it_was_use
     "shortage",
     [{"disk": DiskSpace(1, 9, 1, 9)}, {"wraparound": Wraparound(CRITICAL_AGE, holder="slot", holder_name="feed")}],
 )
-def test_an_abandoned_slot_is_given_up_before_writes_stop_and_is_then_lost(shortage):
-    short = cycle(cycle(member_a(Phase.PRIMARY, "a"), FEED), FEED, **shortage)
+@pytest.mark.parametrize("slot", [FEED, replace(FEED, failover=True)])
+def test_an_abandoned_slot_is_given_up_before_writes_stop_and_is_then_lost(shortage, slot):
+    kept = cycle(member_a(Phase.PRIMARY, "a"), slot)
+    permanent = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), slot, **shortage)
+    assert plan(kept).drop == plan(permanent).drop == ()
+    short = cycle(kept, slot, **shortage)
     assert (plan(short).drop, plan(short).placeholders) == (("feed",), ("feed",))
     later = cycle(cycle(short, PLACEHOLDER), PLACEHOLDER)
     assert (plan(later).drop, lost_slots.names(later)) == ((), ("feed",))
