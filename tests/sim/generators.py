@@ -122,6 +122,8 @@ class Plan:
     """These faults come before all acts, and last until everything heals (`lasting_faults`)."""
     downtime: float | None = None
     """The seconds for which they may keep clients from committing, if the history is to judge that (`failure_modes`)."""
+    version: int = 0
+    """The servers' server_version_num, if it is not that of the modes."""
     is_never_slow: bool = False
     """No start or promotion is slow by chance. It is for a history whose acts are timed to meet one."""
     is_brief: bool = False

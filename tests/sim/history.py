@@ -167,7 +167,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         tags = tag_documents.read(published | ({"nofailover": True} if name == plan.nofailover else {}))
         nodes[name] = Node(world, name, bootstrap=document, tags=tags, mutation=mutation)
         nodes[name].watchdog_mode = next((row.watchdog for row in plan.rows if row.watchdog != "off"), "off")
-        nodes[name].server.version = max(row.version for row in plan.rows)
+        nodes[name].server.version = plan.version or max(row.version for row in plan.rows)
         nodes[name].server.apply_delay = APPLY_DELAY if name in plan.delayed else 0.0
         nodes[name].server.follows_archive = tags.nostream
         nodes[name].server.can_rewind = plan.rewinds

@@ -330,10 +330,11 @@ class LocalServer:
             self.world.note(SlotChanged(self.world.now, server.name, name, False))
 
     def maintain_logical_slots(self, plan: LogicalPlan, stopped: object) -> tuple[LogicalResult, tuple[str, ...]]:
-        if plan.create or plan.advance:
+        if plan.create or plan.advance or plan.make_failover:
             self.work(0.02, 2.0)
             logical_model.maintain(self.model, plan, records, hears_leader=self._reached(plan.leader) is not None)
-        return LogicalResult(), ()
+        leader = self._reached(plan.leader) if plan.check_failover or plan.make_synced else None
+        return logical_model.compare(self.model, leader, plan) if leader else LogicalResult(), ()
 
     def nudge_standbys(self, budget: float) -> None:
         self._step(budget)

@@ -220,7 +220,7 @@ class Mode(StrEnum):
     WATCHED = "watched"
     """Every member requires the kernel's watchdog; so agent and fence may both fail at once."""
     LOGICAL = "logical"
-    """A permanent logical slot, on servers of PostgreSQL 16, whose standbys make their own."""
+    """A permanent logical slot, on servers of PostgreSQL 16, whose standbys make their own. Half of the seeds play 17."""
     UPGRADE = "upgrade"
     FAST = "fast"
     """Fast failover. Played by name, it is a swarm with probes, a quarter of it without that setting."""

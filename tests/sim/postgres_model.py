@@ -210,6 +210,10 @@ class Server:
 
     logical: dict[str, int] = field(default_factory=dict)
     """The same of logical ones: what their consumers have."""
+    failover_slots: set[str] = field(default_factory=set)
+    synced_slots: set[str] = field(default_factory=set)
+    awaited_slots: tuple[str, ...] = ()
+    """The loaded value of synchronized_standby_slots."""
     placeholders: set[str] = field(default_factory=set)
     """Physical slots that retain nothing."""
     sent: tuple[int, int, int] = (0, 0, 0)
@@ -322,7 +326,7 @@ class Server:
         """Physical ones, from the present end of the log on; none is moved past what I have, or back."""
         for name in plan.drop:
             self.slots.pop(name, None)
-            self.logical.pop(name, None)
+            logical_model.drop(self, name)
             self.placeholders.discard(name)
         self.placeholders.update(set(plan.placeholders) - self.logical.keys())
         for want in plan.create:
@@ -404,6 +408,7 @@ class Server:
                 for name, at in sorted(self.slots.items())
             )
             + logical_model.shown(self, position),
+            awaited_slots=self.awaited_slots if up else (),
             can_rewind=self.can_rewind,
             standby_signal=standby,
         )
@@ -545,6 +550,7 @@ class Server:
         self.switches = [*self.switches, _Upgraded((self.timeline, len(self.wal)))]
         self.timeline = self.control_timeline = max(self.timeline + 1, timeline)
         self.slots, self.logical, self.placeholders = {}, {}, set()
+        self.failover_slots, self.synced_slots = set(), set()
 
     def part(self, identifier: str, source: "Server") -> None:
         """Data of the next version, with the records that the source has by now, for it to follow from there."""
@@ -581,7 +587,7 @@ class Server:
         self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
         self.leader_record, self.yields_to = other.leader_record, other.yields_to
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
-        self.placeholders = set()
+        self.placeholders, self.failover_slots, self.synced_slots = set(), set(), set()
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
     def snapshot(self) -> "Server":
@@ -625,7 +631,7 @@ class Server:
         self.leader_record, self.yields_to = None, ""
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
-        self.history_files, self.target = {}, None
+        self.history_files, self.target, self.failover_slots, self.synced_slots = {}, None, set(), set()
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
     def configure(self, conf: ServerConfig) -> None:
@@ -646,6 +652,7 @@ class Server:
 
     def reload(self) -> None:
         self.changes.loaded = self.changes.written
+        self.awaited_slots = tuple(self.conf.confirm_slots or ()) if self.conf and self.version >= 170000 else ()
         if self.apart and not self.closed_to_clients:
             self.apart = self.unopened = False
             if self.writable:

@@ -68,6 +68,7 @@ def receive(server: Server, source: Server) -> bool:
         server.torn_at = server.cut_at = source.torn_at
     if server.name in source.slots:
         source.slots[server.name] = server.flushed
+        logical_model.synchronize(server, source)
     return True
 
 

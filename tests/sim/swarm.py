@@ -94,7 +94,8 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
         if has_operator and seed % 7 in (3, 5):
             drawn = procedure_plans.beside_faults(seed, drawn)
         return replace(forecasts.with_loss_of_leader(seed, drawn), questions=QUESTIONS)
-    return generators.draw(seed, mode, more=more)
+    has_failover_slots = mode is Mode.LOGICAL and seed // 10 % 2 == 1  # the live modes take turns by the last digit
+    return replace(generators.draw(seed, mode, more=more), version=170006 if has_failover_slots else 0)
 
 
 def with_leader_alone(seed: int, plan: Plan) -> Plan:
