@@ -14,7 +14,7 @@ from tests.sim.generators import LEADER, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.local_server import LocalServer
 from tests.sim.modes import BATCH, Mode
-from tests.sim.record import JobStarted
+from tests.sim.record import ActBegan, JobStarted
 
 pytestmark = pytest.mark.sim
 
@@ -120,3 +120,15 @@ def test_a_crash_during_the_checkpoint_of_a_switchover_begins_the_downtime():
     )
     story = played(Plan(9.0, "", acts, Mode.SYNCHRONOUS, 1, after=3.0), "told downtimes are true")
     assert re.search(r"The server on \w was stopped because another member", story) and "The primary on" not in story
+
+
+def test_the_summary_shows_a_timeline_that_was_inherited_from_another_cluster():
+    loss = Act(8.0, "lose host", "a", 40.0)
+    plan = Plan(8.0, "", (loss,), Mode.ASYNCHRONOUS, after=3.0, first="a", members=("a", "b"))
+    recorded = run(1, plan).record.events
+    lost = next(each for each in recorded if isinstance(each, ActBegan))
+    promotion = next(each for each in recorded if isinstance(each, JobStarted) and each.job == "Promote")
+    switch = Act(loss.at + promotion.at - lost.at + 0.001, "foreign timeline", "b", 1.0, number=30.0)
+    outcome = run(1, replace(plan, acts=(loss, switch)))
+    assert not outcome.violations
+    assert [(row["timeline"], bool(row["at"])) for row in journal.summary(outcome.record)] == [(2, False), (3, True)]

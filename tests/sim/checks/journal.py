@@ -19,7 +19,7 @@ from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.faults import RESUMES
 from tests.sim.modes import EMPTIED, SCHEDULED_RESTART, Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, MachineFrozen, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, OpenedByHand, ServerKilled
+from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, OpenedByHand, ServerKilled, TimelineTaken
 
 EPOCH = 1_700_000_000.0
 """The calendar time at the world's instant 0."""
@@ -176,7 +176,14 @@ def events_happened(record: Record) -> Seen:
         opened = {began.timeline for began in _of(record, WritesBegan)}
         # A recovery to a target begins a timeline too. Only the events say so, and an emptied DCS has lost them.
         has_lost_events = any(act.kind == EMPTIED for act in _of(record, ActBegan))
-        unexplained = record.recovery_timelines if has_lost_events else ()
+        # A timeline that another cluster has opened is an ancestor of this one's, if its follower was promoted.
+        writers = _of(record, WritesBegan)
+        inherited = {
+            taken.timeline
+            for taken in _of(record, TimelineTaken)
+            if any(each.member == taken.follower and each.at > taken.at for each in writers)
+        }
+        unexplained = inherited.union(record.recovery_timelines if has_lost_events else ())
         for row in summary(record):
             is_true = row.get("timeline") in opened or (row.get("timeline") in unexplained and not row["at"])
             yield HELD if is_true else f"the summary has a timeline that never served: {row}"
