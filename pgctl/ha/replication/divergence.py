@@ -13,14 +13,13 @@ from pgctl.model.wal.timelines import Parting, TimelineHistory
 
 _CLEANLY_STOPPED_PRIMARY = "shut down"
 """This is a state in pg_control. That of a cleanly stopped standby is "shut down in recovery"."""
-_CONTROL_STATES_OF_PRIMARY = (_CLEANLY_STOPPED_PRIMARY, "shutting down", "in production", "in crash recovery")
 AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"
 """This text tells the operator why a member keeps its data if `upstream_was_reset` holds."""
 
 
 def was_primary(control: ControlData | None) -> bool:
     """Returns whether pg_control shows that the server last ran as a primary."""
-    return control is not None and control.state in _CONTROL_STATES_OF_PRIMARY
+    return control is not None and control.is_of_primary
 
 
 def has_diverged(view: View) -> bool | None:

@@ -24,7 +24,6 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.remembered.vacancy import Vacancy
-from pgctl.ha.replication import divergence
 from pgctl.ha.slots import awaited_standbys, logical_slots, lost_slots, unknown_slots, wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.model.members.member import State, slot_name
@@ -77,7 +76,7 @@ def with_answers(view: View) -> View:
 def _own_wal_end(view: View) -> WalEnd | None:
     """Reads the end of a stopped primary's WAL before a rewind changes it, and forgets it if the server may write again."""
     server = view.server
-    if server.phase is Phase.DOWN and server.control and divergence.was_primary(server.control):
+    if server.phase is Phase.DOWN and server.control and server.control.is_of_primary:
         return server.wal_end if server.wal_end and server.wal_end.timeline == server.control.last_timeline else None
     may_write = server.phase is not Phase.STANDBY and (view.leads or view.settings.pause or server.phase is Phase.PRIMARY)
     return None if may_write else view.recall(Evidence).own_wal_end

@@ -87,6 +87,11 @@ class ControlData:
         return self.state in ("shut down", "shut down in recovery")
 
     @property
+    def is_of_primary(self) -> bool:
+        """Whether the server last ran as a primary."""
+        return self.state in ("shut down", "shutting down", "in production", "in crash recovery")
+
+    @property
     def last_timeline(self) -> int:
         """The timeline of the data. After a promotion the last checkpoint stays on the previous timeline for a while."""
         return max(self.checkpoint_timeline, self.minimum_recovery_timeline or 0)
