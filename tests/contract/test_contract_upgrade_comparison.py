@@ -121,7 +121,7 @@ class Pair(NamedTuple):
             wait_for(lambda: poll() == Findings(), what="the first findings")
             yield poll
         if watch._comparer:
-            watch._comparer.join()
+            watch._comparer.ended.wait()
 
     def finish(self, handover: Handover) -> None:
         self.serving.server.reload()

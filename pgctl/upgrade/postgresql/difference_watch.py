@@ -6,16 +6,17 @@ to compare: the schema at once, and the rows of an altered table in a thread, be
 """
 
 import logging
-import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import NamedTuple
 
 from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import show_names
 from pgctl.upgrade.postgresql import build, comparison, definitions, sessions, unreplicated
@@ -75,7 +76,7 @@ class DifferenceWatch:
     _missing_in_schema: str = ""
     _tables: list[Unverified] = field(default_factory=list)
     _compared: dict[tuple[str, str], _ComparedTable] = field(default_factory=dict)
-    _comparer: threading.Thread | None = None
+    _comparer: Call[None] | None = None
     _is_closed: bool = False
 
     def poll(self) -> None:
@@ -160,7 +161,9 @@ class DifferenceWatch:
 
     def _check_rows(self) -> Findings:
         """Returns what is known of the rows, and begins the comparisons that are due."""
-        is_idle = self._comparer is None or not self._comparer.is_alive()
+        if self._comparer is not None and self._comparer.ended.is_set():
+            self._comparer.result()  # raises an unforeseen error, which must not pass for equal rows
+            self._comparer = None
         altered = []
         repeated = []
         missing = ""
@@ -172,9 +175,8 @@ class DifferenceWatch:
                 altered.append(table)
             elif (may_have_wrong_row or known.missing) and self.instance.clock.now() >= known.repeat_at:
                 repeated.append(table)  # an UPDATE may also have corrected the rows that differed
-        if is_idle and (altered or repeated):
-            self._comparer = threading.Thread(target=self._compare, args=(altered or repeated,), name="compare", daemon=True)
-            self._comparer.start()
+        if self._comparer is None and (altered or repeated):
+            self._comparer = Call(partial(self._compare, altered or repeated), "compare")
         if (altered or repeated) and self._failures.get("_compare", 0) >= _FAILURES_IN_A_ROW:
             return Findings(missing, f"failing to compare rows with {self.source.name}")
         names = show_names([table.relation.name for table in altered])
