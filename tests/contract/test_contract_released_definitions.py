@@ -25,22 +25,21 @@ def recorded_by(release, conn):
     return {"postgres": digests("database"), "": digests("cluster")}
 
 
-def test_digests_of_the_last_release_and_of_this_one_show_a_change_and_nothing_else(tmp_path, pg_bindir):
+def test_digests_of_every_release_show_a_change_and_nothing_else(tmp_path, pg_bindir):
     with member(tmp_path, "alpha", pg_bindir) as alpha:
         alpha.bootstrap().sql("CREATE TABLE public.t (n int); CREATE TABLE public.other (n int)")
         options = pg_options.merge(alpha.section.local, DYNAMIC)
         with connection.local(Instance(alpha.section, "test", "alpha", CLOCK, {}, options=options), "test", soon()) as conn:
             first, second = (recorded_by(release, conn) for release in ("format-2", "format-3"))
-            texts = (json.dumps(second), file_versions.dumps(second, 2))
+            assert first != second
+            texts = (json.dumps(first), json.dumps(second), file_versions.dumps(second, 2))
             texts += (definitions.dumps(definitions.read_all([("postgres", conn)], soon())),)
 
             def compare(text):
-                definitions.require_unchanged(definitions.loads("file", text), [("postgres", conn)], soon())
+                definitions.require_unchanged(definitions.loads("file", text), lambda: [("postgres", conn)], soon())
 
             for text in texts:
                 compare(text)
-            with pytest.raises(ServerError, match="the schema has changed"):  # these digests can no longer be computed
-                compare(json.dumps(first))
             alpha.sql("ALTER TABLE public.t ADD note text")
             for text in texts:
                 with pytest.raises(ServerError, match="the schema has changed") as caught:

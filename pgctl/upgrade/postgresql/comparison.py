@@ -55,14 +55,16 @@ class Comparison:
     """Database and relation → the stamp that it had before it was last found equal."""
     _relations: dict[str, tuple[Relation, ...]] = field(default_factory=dict)
 
-    def require_same_schema(self, serving: Iterable[tuple[str, Connection]], until: Instant, hint: str = "") -> None:
+    def require_same_schema(
+        self, open_sessions: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = ""
+    ) -> None:
         """Raises Difference if the serving server's schema is not the one that the other version has recorded.
 
-        `serving` yields all databases of the serving server, each with a session.
+        `open_sessions` yields all databases of the serving server, each with a session.
         """
         (following_session, *_) = self.following.values()
         schema_text = following_session.row("SELECT pg_read_file(%s)", [agent_files.SCHEMA.name], until)[0]
-        definitions.require_unchanged(definitions.loads(agent_files.SCHEMA.name, schema_text), serving, until, hint)
+        definitions.require_unchanged(definitions.loads(agent_files.SCHEMA.name, schema_text), open_sessions, until, hint)
 
     def unverified(self, until: Instant) -> list[Unverified]:
         """Returns each relation that is not known to be equal. Raises ServerError."""

@@ -8,13 +8,13 @@ The digests skip what maintenance changes, such as statistics and file numbers, 
 objects are ignored. So are built-in objects, except those that can be granted or altered.
 
 Digests are kept in a file for as long as a rollback is possible, and pgctl may be updated meanwhile. So any change to what
-they cover needs a new `VERSION`, and the digests of the last release must remain computable.
+they cover needs a new `VERSION`, and the digests of earlier versions must remain computable.
 
 Source: PostgreSQL 17, 53 System Catalogs, and 9.27.5 Object Information and Addressing Functions.
 """
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from pgctl.model.server import agent_files
@@ -34,8 +34,13 @@ Definitions = Mapping[str, str]
 
 VERSION = agent_files.SCHEMA.version
 """The version of the digests that this release records."""
-_FIRST_VERSION = 2
-"""A file that names no version is taken for this one. Older digests then differ, which refuses a rollback."""
+_EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, 2: set(), VERSION: set()}
+"""Version of the digests → the columns that it covers although they are among a catalog's `ignored_columns`.
+
+Version 1 still covered two columns that the present version ignores.
+"""
+_VERSIONS_OF_UNMARKED_FILES = (2, 1)
+"""Releases of pgctl wrote digests of both these versions before the file began to name its version."""
 
 
 class RecordedSchema(NamedTuple):
@@ -43,7 +48,8 @@ class RecordedSchema(NamedTuple):
 
     databases: dict[str, Definitions]
     """The objects of each database. The key "" holds the global objects: roles, databases and tablespaces."""
-    version: int
+    versions: tuple[int, ...]
+    """The versions that the digests may have. There are several if the file does not name one."""
 
 
 class _Catalog(NamedTuple):
@@ -60,7 +66,7 @@ class _Catalog(NamedTuple):
     """The condition under which a row of a built-in object counts too."""
     condition: str = "true"
     """The condition that every row must meet to count."""
-    since_version: int = _FIRST_VERSION
+    since_version: int = 1
     """The first version of the digests that covers the catalog."""
     since_major: int = 0
     """The first major version of PostgreSQL that has it."""
@@ -166,7 +172,7 @@ It skips TOAST tables, temporary objects, and an object that is dropped meanwhil
 """
 
 
-def _row_digests_query(source: _Catalog) -> str:
+def _row_digests_query(source: _Catalog, version: int) -> str:
     """Returns the query for the digest of each row of one catalog, with the object that owns the row."""
     if _is_expression(source.owner_class):
         owner_class = source.owner_class
@@ -176,7 +182,8 @@ def _row_digests_query(source: _Catalog) -> str:
     is_relevant = f"{owner_oid}::bigint >= {_FIRST_USER_OID}"
     if source.builtin_condition:
         is_relevant += f" OR {source.builtin_condition}"
-    ignored_array = "{" + ",".join(("oid", *source.ignored_columns.split())) + "}"
+    ignored_columns = sorted(set(source.ignored_columns.split()) - _EXTRA_COLUMNS_BY_VERSION[version])
+    ignored_array = "{" + ",".join(("oid", *ignored_columns)) + "}"
     return (
         f"SELECT '{source.catalog}' AS catalog, ({owner_class})::oid AS class, ({owner_oid})::bigint::oid AS object, "
         f"md5((to_jsonb(x) - '{ignored_array}'::text[])::text) AS row FROM {source.catalog} x "
@@ -197,7 +204,7 @@ def _covered(sources: Iterable[_Catalog], conn: Connection, version: int) -> lis
 
 def _read_digests(sources: Iterable[_Catalog], conn: Connection, until: Instant, version: int) -> Definitions:
     """Returns the name and digest of each object that owns rows in these catalogs."""
-    parts = " UNION ALL ".join(_row_digests_query(source) for source in _covered(sources, conn, version))
+    parts = " UNION ALL ".join(_row_digests_query(source, version) for source in _covered(sources, conn, version))
     return dict(conn.rows(_DIGESTS.format(parts=parts), None, until))
 
 
@@ -231,8 +238,11 @@ def loads(path: object, text: str) -> RecordedSchema:
     file_versions.check_text(path, text, VERSION)
     databases: dict[str, Definitions] = json.loads(text)
     # The file names its version by one more key beside the databases, which is removed here.
-    named = [each for each in range(1, VERSION + 1) if databases.pop(file_versions.key(each), None) is not None]
-    return RecordedSchema(databases, max([_FIRST_VERSION, *named]))
+    named_versions = []
+    for version in _EXTRA_COLUMNS_BY_VERSION:
+        if databases.pop(file_versions.key(version), None) is not None:
+            named_versions.append(version)
+    return RecordedSchema(databases, versions=tuple(named_versions) or _VERSIONS_OF_UNMARKED_FILES)
 
 
 def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
@@ -251,15 +261,23 @@ def changed_objects(before: Definitions, now: Definitions) -> tuple[str, ...]:
 
 
 def require_unchanged(
-    recorded: RecordedSchema, sessions: Iterable[tuple[str, Connection]], until: Instant, hint: str = REQUEST_AGAIN
+    recorded: RecordedSchema,
+    open_sessions: Callable[[], Iterable[tuple[str, Connection]]],
+    until: Instant,
+    hint: str = REQUEST_AGAIN,
 ) -> None:
     """Raises Difference, which names the changed objects, if a server's schema differs from the recorded one.
 
-    `sessions` yields each database of that server with a session.
+    `open_sessions` yields each database of that server with a session. It is called once for each version of the digests.
     """
-    changes = _changes_in_all_databases(recorded.databases, read_all(sessions, until, recorded.version))
-    if not changes:
-        return
+    changes_by_version = []
+    for version in recorded.versions:
+        changes = _changes_in_all_databases(recorded.databases, read_all(open_sessions(), until, version))
+        if not changes:
+            return
+        changes_by_version.append(changes)
+    # With the wrong version every table and role differs, so the shortest list is the true one.
+    changes = min(changes_by_version, key=len)
     more = f", and {len(changes) - _MAX_CHANGES_SHOWN} more" if len(changes) > _MAX_CHANGES_SHOWN else ""
     raise Difference(
         "the schema has changed, and the other version does not have the changes",

@@ -149,9 +149,10 @@ class DifferenceWatch:
         stamps += servers.monitor.rows(_USE_OF_OTHER_DATABASES, [list(open_sessions)], until)
         if stamps != self._schema_stamps:
             connect = sessions.connect_remote(self.instance, self.source, until)
-            comparison.require_no_unreplicated_objects(sessions.in_each_database(connect, until), until)
+            in_each_database = partial(sessions.in_each_database, connect, until)
+            comparison.require_no_unreplicated_objects(in_each_database(), until)
             try:
-                servers.require_same_schema(sessions.in_each_database(connect, until), until)
+                servers.require_same_schema(in_each_database, until)
                 self._missing_in_schema = ""
             except Difference as difference:
                 self._missing_in_schema = _describe(difference)

@@ -201,7 +201,7 @@ class Handover:
 
     def _require_same_schema(self, until: Instant) -> None:
         hint = _ROLLBACK_HINT if self.is_rollback else definitions.REQUEST_AGAIN
-        self._comparison.require_same_schema(self.serving.items(), until, hint)
+        self._comparison.require_same_schema(self.serving.items, until, hint)
 
     def _wait_for_same_objects(self, until: Instant) -> None:
         """Repeats `require_same_objects` for some seconds until it passes, and notes the stamps of the catalogs."""

@@ -68,10 +68,10 @@ class LiveUpgrade:
         """
         subscription_start = build.read_start(self.instance)
         connect_local = self._connect_local(until)
-        serving = partial(sessions.in_each_database, self._connect_remote(source, until), until)
+        serving_sessions = partial(sessions.in_each_database, self._connect_remote(source, until), until)
         recorded_schema = build.read_schema(self.instance)
         # DDL is not replicated, so the serving server must still have the schema from which the local data were made.
-        sessions.retry(self.instance.clock, lambda: definitions.require_unchanged(recorded_schema, serving(), until))
+        sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving_sessions, until))
         self._rebuild_indexes(until)
         subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
         self._wait_for_workers(len(subscription_start.databases), until)
