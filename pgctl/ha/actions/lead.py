@@ -37,10 +37,11 @@ from pgctl.primitives.units import show_duration
 def acquire_lock(view: ReadView) -> Plan:
     """Acquires the leader lock, if nothing that the decision rests on has changed since it was read.
 
-    A handover that has failed is forgotten.
+    A handover that has failed is forgotten, and its request is closed.
     """
     acquire = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
-    return Plan((acquire,), _forget_fence_state(view).put(failover_requests.NO_HANDOVER), wake_in=0.0)
+    close_request = reconcile.close_replaced_request(view) if failover_requests.is_handing_over(view) else ()
+    return Plan((acquire, *close_request), _forget_fence_state(view).put(failover_requests.NO_HANDOVER), wake_in=0.0)
 
 
 def _forget_fence_state(view: View) -> Memory:
