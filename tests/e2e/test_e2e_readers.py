@@ -55,4 +55,6 @@ def test_a_standby_cluster_that_sorts_differently_gets_no_readers(build, tmp_pat
         assert passes(standby, standby.leader(), "/standby-leader")
         assert "other results than the remote primary" in standby.pgctl("doctor").stdout
         main.query("pg1", "ALTER DATABASE shop REFRESH COLLATION VERSION")
+        # The agents read the catalogs every two minutes, or when a command asks.
+        standby.wait("no finding", lambda: "other results than the remote primary" not in standby.pgctl("doctor").stdout)
         standby.wait("readers", lambda: all(passes(standby, name, "/read-only") for name in standby.names))

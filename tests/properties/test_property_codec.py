@@ -237,6 +237,7 @@ MEMBERS = st.builds(
     replication_state=st.none() | TEXTS,
     delayed_by=st.floats(0, 2**31),
     replay_hangs=st.booleans(),
+    final_wal_end=st.none() | st.tuples(st.integers(1, 2**32 - 1), LSNS.filter(bool)),
     unready_slots=SENTENCES,
     backend_crashes=st.just(BackendCrashes()) | st.builds(BackendCrashes, st.integers(1, 9999), st.floats(0, 4e9)),
     upgrade=st.none() | st.builds(UpgradeProgress, TEXTS, *[st.integers(0, 2**53)] * 5),

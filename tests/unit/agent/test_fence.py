@@ -535,6 +535,7 @@ def test_a_frozen_agent_is_killed_at_the_deadline(fenced: FencedServer) -> None:
     assert eventually(lambda: agent.process.poll() is not None)
     assert agent.process.returncode == -signal.SIGKILL
     assert eventually(lambda: server.poll() is not None)
+    assert eventually(lambda: "the agent does not respond" in fenced.log())  # the fence acts before it writes its log
     assert fenced.log().index("PostgreSQL") < fenced.log().index("the agent does not respond")
     agent.end()
 

@@ -12,6 +12,7 @@ from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import StreamsToStop
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.stored.cluster import Cluster, Revision
 from pgctl.model.wal.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
@@ -69,7 +70,9 @@ def test_the_number(seen: View, number: int) -> None:
 def test_the_claim_comes_before_the_promotion_and_compares() -> None:
     claim, started = timeline_claim.claim_and_promote(view(claimed=TimelineClaim(2, "b")))
     assert claim == ClaimTimeline(TimelineClaim(3, "me"), Revision(8))
-    assert isinstance(started, StartJob) and started.job == Promote(timeline=3, lsn=1)
+    no_streams = StreamsToStop(timeline=1)
+    expected = Promote(timeline=3, lsn=1, stop_streams=no_streams, stop_streams_after_shutdown=no_streams)
+    assert isinstance(started, StartJob) and started.job == expected
 
 
 @pytest.mark.parametrize(("claimed", "raised"), [(2, True), (3, False), (0, False)])

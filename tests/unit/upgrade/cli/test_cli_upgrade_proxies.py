@@ -53,7 +53,7 @@ def test_the_restarts_do_not_depend_on_the_answer_about_the_proxies(prod, patche
 def test_force_agrees_only_to_what_is_pending(prod, patches):
     result = prod.run("upgrade", "--force")
     assert (result.exit_code, patches) == (0, [CONSENT])
-    assert "read_port_affinity: Port 5001 will" in result.stderr and "applied on a, b and c" in result.stdout
+    assert "read_port_affinity: Port 5001 will" in result.stderr and "in effect on a, b and c" in result.stdout
 
 
 def test_a_failed_restart_leaves_the_proxies_alone(prod, patches):
