@@ -58,6 +58,11 @@ def test_a_reinit_brings_a_stream_back():
     assert ran.code == 0 and ran.effects["sim"].after.members["c"].receives
 
 
+def test_a_start_is_no_success_while_a_standby_cannot_stream():
+    _stop, start = play("a standby cannot stream", "c", Act(1, "pgctl stop", LEADER))
+    assert start.code == 3 and "c does not stream" in start.output and start.effects["sim"].after.serves
+
+
 def test_a_stop_gives_a_lost_request_up():
     stop = Act(1, "pgctl stop", LEADER, caller=Caller(trouble=callers.REQUEST_LOST, step=2))
     assert "no stop is seen under way" in play("a standby cannot stream", "c", stop)[0].output

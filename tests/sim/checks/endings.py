@@ -78,7 +78,7 @@ def unknown_is_unknown(record: Record) -> Seen:
         is_plain = runs.is_undisturbed(record, ran) and all(_is_plain(each.before) for each in ran.effects.values())
         if not ran.requests:
             yield f"{ran} exits with 3, and has requested nothing: {runs.last_words(ran)}"
-        elif is_plain and not runs.is_troubled(ran):
+        elif is_plain and not runs.is_troubled(ran) and not runs.has_awaited_refused_stream(record, ran):
             yield f"{ran} exits with 3, although nothing was in its way: {runs.last_words(ran)}"
         else:
             yield HELD

@@ -239,7 +239,7 @@ def succeeds_when_sound(record: Record) -> Seen:
             continue
         if not all(_is_ready(ran, each) for each in sights):
             continue
-        if runs.has_met_bad_start(record, ran):
+        if runs.has_met_bad_start(record, ran) or runs.has_awaited_refused_stream(record, ran):
             continue
         patience = 2 * max(each.loop_wait for each in sights) + 10
         if ran.procedure == "undrain":  # a member that has booted may have to wait out a promise

@@ -70,6 +70,12 @@ def follows_boot(record: Record, ran: Ran) -> bool:
     return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in events(record, Ran))
 
 
+def has_awaited_refused_stream(record: Record, ran: Ran) -> bool:
+    """Returns whether `start` has named a standby that can never stream. A stopped cluster does not show that beforehand."""
+    refused = (fault.member for fault in events(record, LastingFault) if fault.kind == modes.REFUSE_STREAM)
+    return ran.procedure == "start" and any(f"result: {name} does not stream" in ran.output for name in refused)
+
+
 def has_met_bad_start(record: Record, ran: Ran) -> bool:
     """Returns whether a server may have failed to start, or was too slow at it. Only the attempt shows either."""
     is_too_slow = "still starting" in ran.output and record.primary_start_timeout <= SLOWEST_START
