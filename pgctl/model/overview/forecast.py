@@ -16,6 +16,7 @@ from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Co
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -239,6 +240,9 @@ def of_restart(
     """
     steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
+    # A sound start does not reach the default limit, but it may reach one that the operator has chosen.
+    has_short_limit = bool(start_timeout) or 0 < cluster.settings.primary_start_timeout < Settings().primary_start_timeout
+    may_be_replaced = has_short_limit and not moves and may_fail_over(cluster)
     for member in members:
         if member.name in unready:
             steps.append(f"{member.name} will be skipped.")
@@ -246,7 +250,7 @@ def of_restart(
             steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
             writes = measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
         elif member.name == cluster.leader_name:
-            in_time = " if it is up in time" if start_timeout and may_fail_over(cluster) else ""
+            in_time = " if it is up in time" if may_be_replaced else ""
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader{in_time}.")
             writes = measured_downtime(cluster.event_history, EventKind.RESTART)
         else:
@@ -257,12 +261,13 @@ def of_restart(
     warnings = strays.stop_warnings(cluster, stopped)
     certainty = "will" if any(strays.slots(cluster, answer) for answer in stopped) else "may"
     loss = f"No commit will be lost, but a replication slot {certainty}." if warnings else NO_LOSS
-    if start_timeout and not moves and cluster.leader_name in restarted and may_fail_over(cluster):
+    if may_be_replaced and cluster.leader_name in restarted:
+        loss = f"{loss.removesuffix('.')}, unless there is a failover."
+    if may_be_replaced and cluster.leader_name in restarted and start_timeout:
         warnings += (
             f"if the server on {cluster.leader_name} is not up again within {show_duration(start_timeout)}, a standby may "
             "take over, and that failover may lose commits. To limit only the command, put --timeout before `restart`",
         )
-        loss = f"{loss.removesuffix('.')}, unless there is a failover."
     costs = tuple(
         Cost(f"the restart of {'the leader ' if member.name == cluster.leader_name else ''}{member.name}")
         for member in members

@@ -39,8 +39,13 @@ def _measurements(record: Record) -> Iterator[tuple[str, list[Ran]]]:
         others = [each for each in all_runs if each is not ran and (each.label in senders or _is_at_work(each, ran))]
         for scope, (before, _, _) in ran.effects.items():
             has_fault = runs.faults(record, ran.began, ran.at, before.ttl) or len(absences) > (ran.procedure == "reboot")
-            if before.is_steady and not has_fault:
+            if before.is_steady and not has_fault and not _has_met_announced_limit(ran):
                 yield scope, [ran, *(each for each in others if scope in each.effects)]
+
+
+def _has_met_announced_limit(ran: Ran) -> bool:
+    """Returns whether the primary's start was too slow, and the announcement had named that condition."""
+    return "still starting" in ran.output and announcements.has_step(ran.announcement, "if it is up in time")
 
 
 def _is_at_work(other: Ran, during: Ran) -> bool:

@@ -134,6 +134,14 @@ def test_a_restart_with_a_timeout_announces_the_failover(prod: FakeCluster) -> N
     assert "take over" not in prod.run("restart", "b", "--timeout", "2", "--dry-run").output
 
 
+@pytest.mark.parametrize(("timeout", "is_announced"), [(10, True), (300, False), (0, False)])
+def test_a_restart_announces_that_a_lowered_start_timeout_may_end_in_a_failover(prod, timeout, is_announced):
+    prod.put("config", {"primary_start_timeout": timeout})
+    result = prod.run("restart", "--dry-run")
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert ("if it is up in time" in result.stdout, "unless there is a failover" in result.stdout) == (is_announced,) * 2
+
+
 @pytest.mark.parametrize(("leader", "code", "words"), [("b", 1, "There was a failover to b"), ("a", 0, "a was restarted")])
 def test_a_late_primary_is_followed_to_its_end(prod: FakeCluster, while_waiting, leader, code, words) -> None:
     def come_up() -> None:
