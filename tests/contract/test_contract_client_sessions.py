@@ -10,6 +10,8 @@ import pytest
 
 from pgctl.model.stored.drains import Closing
 from pgctl.postgresql.operations import client_sessions
+from pgctl.postgresql.process import postmasters
+from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import CLOCK, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -71,3 +73,13 @@ def test_a_long_transaction_is_listed_and_one_that_has_written_comes_first(tmp_p
         monkeypatch.setattr(client_sessions, "_LONG_TRANSACTIONS", re.sub(r"interval '.*?'", "interval '0 s'", query))
         listed = [(each.application, each.has_written) for each in alpha.server.long_transactions()]
         assert listed == [("migrate", True), ("report", False)]
+
+
+def test_only_a_server_that_has_stopped_is_known_to_have_no_long_transaction(tmp_path, pg_bindir, monkeypatch):
+    monkeypatch.setattr(client_sessions, "_LONG_TRANSACTIONS", "SELECT 1 / 0")
+    with member(tmp_path, "alpha", pg_bindir) as alpha:
+        alpha.bootstrap()
+        with pytest.raises(ServerError):
+            alpha.server.long_transactions()
+        postmasters.stop(alpha.server.configured())
+        assert alpha.server.long_transactions() == ()

@@ -14,8 +14,10 @@ from typing import NamedTuple
 from pgctl.model.server.observations import Transaction
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
 _ANSWER_WITHIN = 5.0
@@ -85,8 +87,14 @@ class _Poller:
 def long_transactions(instance: Instance) -> tuple[Transaction, ...]:
     """Returns the clients' transactions that a stop would cost much work. Raises ServerError."""
     deadline = instance.after(_LISTED_WITHIN)
-    with connection.local(instance, "transactions", deadline) as conn:
-        return tuple(Transaction(*row) for row in conn.rows(_LONG_TRANSACTIONS, None, deadline))
+    try:
+        with connection.local(instance, "transactions", deadline) as conn:
+            return tuple(Transaction(*row) for row in conn.rows(_LONG_TRANSACTIONS, None, deadline))
+    except ServerError:
+        postmaster = postmasters.find(instance)
+        if postmaster is not None and postmasters.accepts_connections(instance.pid_file, postmaster):
+            raise
+        return ()  # the server has been stopped meanwhile, as by another host's cron job
 
 
 def end(instance: Instance, closing: Closing) -> Sessions:
