@@ -41,6 +41,8 @@ def advice(cluster: Cluster, reading: Reading) -> str:
 def how_to_start_in_maintenance(reading: Reading) -> str:
     start = reading.command("start")
     resume = reading.command("resume")
+    if reading.cluster is not None and membership.has_no_primary_to_start(reading.cluster):
+        return f"`{start}` starts the servers that are down, and lets the agents elect a primary"
     return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
 
 

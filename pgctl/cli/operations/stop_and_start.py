@@ -137,8 +137,9 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
     started: Results
 
     def precondition(self, seen: Observation) -> Wait | None:
-        needs_no_primary = seen.keys.settings.standby_cluster is not None  # any of its servers may become the leader
-        if needs_no_primary or membership.is_leading(seen.keys.leader_member):
+        # Any server of a standby cluster may become the leader.
+        needs_election = seen.keys.settings.standby_cluster is not None or membership.has_no_primary_to_start(seen.keys)
+        if needs_election or membership.is_leading(seen.keys.leader_member):
             return None
         if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT, blames=True), Wait):
             return wait

@@ -125,6 +125,12 @@ def last_leader(cluster: Cluster) -> str:
     )
 
 
+def has_no_primary_to_start(cluster: Cluster) -> bool:
+    """Returns whether the last leader's server is a standby by now, so that only an election can give a primary."""
+    member = cluster.member(last_leader(cluster))
+    return cluster.leader is None and member is not None and member.role == Role.REPLICA
+
+
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
     """Returns all members, also the silent ones, of which only the name and perhaps the API URL are known."""
     # A major upgrade changes the system identifier, so a member may have either one meanwhile.

@@ -91,6 +91,26 @@ def test_start_waits_for_a_standby_that_is_rewound_after_the_pause(prod, impatie
     assert result.exit_code == code and said in result.stdout, result.stderr
 
 
+def test_start_lets_the_agents_elect_a_primary_if_the_last_one_is_a_standby_by_now(prod, impatient):
+    def elect(_request):
+        prod.put("config", {})
+        prod.put("leader", "a")
+        prod.member("a", "primary")
+        prod.member("b")
+        prod.member("c")
+        return 200, {}
+
+    prod.put("config", {"pause": True})
+    prod.put("sync", {"leader": "a"})
+    prod.store.delete("leader", budget=BUDGET)
+    for name in "abc":
+        prod.member(name, replication_state=None, pause=True)
+        prod.agent(name).answers["PATCH", "/config"] = elect
+    assert "and lets the agents elect a primary" in " ".join(prod.run("status").stdout.split())
+    result = prod.run("start")
+    assert result.exit_code == 0 and prod.get("config") == {}, result.stderr
+
+
 def test_start_leaves_a_primary_alone_that_is_still_starting(prod):
     prod.put("config", {"pause": True})
     prod.member("a", "primary", state="starting")
