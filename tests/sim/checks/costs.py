@@ -12,7 +12,7 @@ from tests.sim import changes_model, modes
 from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.postgres_model import RECORD
-from tests.sim.record import HostTakenDown, Record
+from tests.sim.record import HostTakenDown, JobStarted, Record
 from tests.sim.record_procedures import Aftermath, ChangeTried, Effect, Ran, StoppedOnRequest
 
 UNNOTICED_GAP = 2.0
@@ -68,15 +68,21 @@ def costs_as_announced(record: Record) -> Seen:
         ran = together[0]
         excesses = list(_needless_downtime(together, scope))
         if ran.procedure != "reboot":  # which is no command of ours
-            excesses += (*_losses(together, scope), *_pauses(record, together, scope), *_starts(together, scope))
+            excesses += (*_losses(together, scope), *_pauses(record, together, scope), *_starts(record, together, scope))
         yield from (f"{ran} in {scope}: {each}. Announced: {announcements.quote(ran.announcement)}" for each in excesses)
         yield HELD
 
 
-def _total(together: list[Ran], amounts: list[float]) -> float:
-    """Returns what the runs may cost in all. Those of one line of cron may overlap at no cost, as the manual says."""
+def _total(record: Record, together: list[Ran], amounts: list[float]) -> float:
+    """Returns what the runs may cost in all. Those of one line of cron may overlap at no cost, as the manual says.
+
+    That does not hold if somebody has changed a parameter again, so that a server's second start had a new value.
+    """
     lines = {" ".join(each.words) for each in together}
-    return max(amounts) if len(lines) == 1 and lines <= {*modes.FOR_CRON} else sum(amounts)
+    tries = (each for each in runs.events(record, ChangeTried) if together[0].began < each.at < together[0].at)
+    starts = {(each.member, each.at) for each in tries if each.works}
+    was_changed_again = len(starts) > len({member for member, _ in starts})
+    return max(amounts) if len(lines) == 1 and lines <= {*modes.FOR_CRON} and not was_changed_again else sum(amounts)
 
 
 def _needless_downtime(together: list[Ran], scope: str) -> Iterator[str]:
@@ -99,9 +105,9 @@ def _losses(together: list[Ran], scope: str) -> Iterator[str]:
 def _pauses(record: Record, together: list[Ran], scope: str) -> Iterator[str]:
     before, after, cost = together[0].effects[scope]
     announced = [each.announcement for each in together]
-    if cost.interruptions > _total(together, [announcements.stops_primary(each, scope) for each in announced]):
+    if cost.interruptions > _total(record, together, [announcements.stops_primary(each, scope) for each in announced]):
         yield f"writes were interrupted {cost.interruptions} times"
-    pause = _total(together, [announcements.longest_pause(each, scope) for each in announced])
+    pause = _total(record, together, [announcements.longest_pause(each, scope) for each in announced])
     allowed = pause + PAUSE_MARGIN + cost.slow_by_chance if pause else UNNOTICED_GAP
     tries = (each for each in runs.events(record, ChangeTried) if together[0].began < each.at < together[0].at)
     has_failed_to_start = any(each.is_leader and not each.works for each in tries)  # `primary_is_not_first` judges that
@@ -112,16 +118,23 @@ def _pauses(record: Record, together: list[Ran], scope: str) -> Iterator[str]:
         yield f"the leader lock went from {before.leader} to {after.leader}"
 
 
-def _starts(together: list[Ran], scope: str) -> Iterator[str]:
+def _starts(record: Record, together: list[Ran], scope: str) -> Iterator[str]:
     if any(each.procedure == "demote-cluster" for each in together):  # "servers are rewound where they must be"
         return
     effect = together[0].effects[scope]
     for name, member in effect.before.members.items():
         announced = [announcements.stops(each.announcement, each, name) + _must_follow(each, name) for each in together]
-        allowed = sum(announced) if _restarts_for_each_request(effect, name) else _total(together, announced)
+        allowed = sum(announced) if _restarts_for_each_request(effect, name) else _total(record, together, announced)
         starts = effect.after.members[name].starts - member.starts
-        if starts > allowed + (member.phase is Phase.DOWN):
+        if starts > allowed + (member.phase is Phase.DOWN) + _was_repair_put_off(record, together[0], scope, name):
             yield f"the server of {name} was started {starts} times"
+
+
+def _was_repair_put_off(record: Record, ran: Ran, scope: str, name: str) -> bool:
+    """Returns whether the member was rewound after the election that only maintenance mode had kept from happening."""
+    before = ran.effects[scope].before
+    jobs = (each.job for each in runs.events(record, JobStarted) if each.member == name and ran.began < each.at < ran.at)
+    return ran.procedure in ("resume", "start") and before.is_paused and before.leader is None and "Rewind" in jobs
 
 
 def _must_follow(ran: Ran, name: str) -> bool:
