@@ -58,6 +58,20 @@ def test_there_is_no_second_turn_while_the_leader_stays_pending(prod):
     assert (prod.run(*CRON).exit_code, members.order) == (1, list("bca"))
 
 
+def test_a_limit_that_is_lowered_during_the_run_causes_no_unannounced_second_turn(prod):
+    members = Patroni(prod, {})
+    for name in "bc":
+        status = prod.agent(name).answers["GET", "/patroni"]
+
+        def with_lowered_limit(request, name=name, status=status):
+            code, body = status(request)
+            return code, body | {"pending_restart_reason": LOWERED if name in members.order else HUGE}
+
+        prod.agent(name).answers["GET", "/patroni"] = with_lowered_limit
+    result = prod.run(*CRON)
+    assert (result.exit_code, members.order) == (1, list("bca")) and "still pending" in " ".join(result.stderr.split())
+
+
 # --- runs that overlap ---
 
 

@@ -186,13 +186,10 @@ class RollingRestart:
         # The leader itself has kept its former limit, so the standbys cannot lower theirs.
         if any(member.name == self.before.leader_name for member in pending):
             return []
-        had_second_turn = {turn.result.member for turn in turns[planned_count:]}
-        standbys = (member for member in pending if member.name != seen.keys.leader_name)
-        return [
-            member
-            for member in standbys
-            if member.name not in had_second_turn and not seen.picture.may_be_delayed(seen.answer(member.name))
-        ]
+        # The user has agreed to a second restart only of these, so a change that came later is left to the next run.
+        announced = set(self.may_restart_twice) - {turn.result.member for turn in turns[planned_count:]}
+        standbys = (member for member in pending if member.name != seen.keys.leader_name and member.name in announced)
+        return [member for member in standbys if not seen.picture.may_be_delayed(seen.answer(member.name))]
 
     def run(self, context: CommandContext, runner: Runner) -> list[MemberResult]:
         """Restarts the members, and prints each result."""
