@@ -8,7 +8,7 @@ from pgctl.model.stored.sync import SyncState
 from tests.sim import sync_names_model
 from tests.sim.checks import quiet, unknowable
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
-from tests.sim.modes import OPEN, STALL, Mode
+from tests.sim.modes import FREEZE, OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Event, FailsafeSet, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded
 from tests.sim.sync_names_model import SyncNames
@@ -38,7 +38,7 @@ def states(record: Record) -> Iterator[tuple[Event, Watch, State]]:
 
 def promoted_from_sync(record: Record) -> Seen:
     """Who takes the key as a standby was leader or standby in `/sync` then; but by a manual failover that names it,
-    or with all WAL of a synchronous standby that may not be promoted. In the fallback from a major upgrade `/sync` is
+    or with all WAL of a member in `/sync` that may not be promoted. In the fallback from a major upgrade `/sync` is
     the lost version's, and the former leader has every commit of its own.
     """
     fallen_back = set[str]()
@@ -51,7 +51,7 @@ def promoted_from_sync(record: Record) -> Seen:
         if not isinstance(event, KeySet) or event.holder is None or event.phase != "standby" or not event.sync.active:
             continue
         sources = event.contains & (_ineligible(record, event.at) | _missing_from_failsafe(record, event))
-        if event.sync.lists(event.holder) or any(map(event.sync.is_standby, sources)):
+        if event.sync.lists(event.holder) or any(map(event.sync.lists, sources)):
             yield HELD
         elif event.named != event.holder:
             yield f"at {event.at:.3f} {event.holder} takes the key, and is not in {event.sync}"
@@ -156,8 +156,8 @@ def taken_over(record: Record) -> Seen:
             yield HELD if promoted else f"{lost.member} is lost at {lost.at:.3f}, and nobody is promoted by {until:.3f}"
 
 
-KEEP_FROM_PROMOTION = frozenset({STALL, "watchdog fails", "cut store"})
-"""The member's replay hangs, it lacks the watchdog that it requires, or it cannot reach the DCS."""
+KEEP_FROM_PROMOTION = frozenset({STALL, "watchdog fails", "cut store", FREEZE})
+"""The member's replay hangs, it lacks the watchdog that it requires, or it has not reached the DCS for long."""
 NOTICED_WITHIN = 12.0
 """Seconds after the end of such a fault in which the member may still report it: the longest cycle."""
 TAKEN_OVER_WITHIN = 60.0
