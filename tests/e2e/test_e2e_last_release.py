@@ -35,6 +35,7 @@ pytestmark = [
 ]
 
 TTL = 15
+HAS_SLOT = "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'feed' AND confirmed_flush_lsn IS NOT NULL"
 SETTINGS = {
     **NEW_CLUSTER,
     "ttl": TTL,
@@ -88,8 +89,7 @@ def cluster(tmp_path, bin_dir) -> Iterator[UpdatedCluster]:
 @contextmanager
 def losing_nothing(cluster: UpdatedCluster) -> Iterator[Writer]:
     """Runs the client and the consumer during an update, and judges both at its end."""
-    has_slot = "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'feed' AND confirmed_flush_lsn IS NOT NULL"
-    cluster.wait("the slot exists", lambda: bool(cluster.query(cluster.wait_leader(), has_slot)))
+    cluster.wait("the slot exists", lambda: bool(cluster.query(cluster.wait_leader(), HAS_SLOT)))
     consumer = Consumer(cluster)
     consumer.start()
     try:
@@ -123,6 +123,13 @@ def settle(cluster: UpdatedCluster, writer: Writer) -> None:
         state = cluster.read()
         return state is not None and bool(state.sync.standbys) and not any(each.unready_slots for each in state.members)
 
+    def has_slot(name: str) -> bool:
+        with suppress(psycopg2.Error):
+            return bool(cluster.query(name, HAS_SLOT))
+        return False
+
+    # A standby restarts to get its copy, and its key names no unready slot meanwhile.
+    cluster.wait("all members have the slot", lambda: all(map(has_slot, cluster.names)), 120)
     cluster.wait_healthy()
     writer.wait_more(5)
     cluster.wait_published(*cluster.replicas())
