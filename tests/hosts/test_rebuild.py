@@ -1,9 +1,10 @@
-"""`setup --from-backup` beside a cluster that still runs, and on a host that has other data."""
+"""`setup --from-backup` beside a cluster that still runs, on a host that has other data, and from the last release."""
 
 import shlex
+from pathlib import Path
 
-from tests.hosts.machines import ALONE, end
-from tests.hosts.shell import log
+from tests.hosts.machines import ALONE, end, script
+from tests.hosts.shell import log, wait_for
 
 _REBUILD = "PGCTL_PASSPHRASE=first pgctl setup --from-backup /srv/backups"
 _BUSY = """cd /; while sleep 2; do
@@ -95,3 +96,32 @@ def restore_production(spare):
     spare.refuses(f"{rebuild} --timeline 2", "an earlier run has restored them with --timeline 1")
     spare.run(f"{rebuild} --timeline 1")
     assert spare.sql("select what from told where what <> 'busy' order by 1", "-p 5433").split() == ["before", "later"]
+
+
+def test_a_repository_of_the_last_release_gives_a_copy_and_a_rebuild(hosts):
+    hosts.boot_bare()
+    lost, staging, rebuilt = hosts
+    lost.install(Path(script("scripts/hosts-deb.sh ae2f61ff")))
+    staging.install()
+    rebuilt.install()
+    hosts.install_packages("pgbackrest")
+    lost.run(f"pgctl setup --yes --address {lost.address}")
+    lost.sql("create table told (what text)")
+    lost.run("install -d -o postgres /srv/backups && PGCTL_PASSPHRASE=first pgctl backup enable /srv/backups")
+    write_and_archive(lost, "before")
+    secrets = r"md5sum /etc/pgctl/ca.key; grep -oP 'password: \W?\K[\w-]+' /etc/pgctl/pgctl.yaml | sort -u"
+    former_secrets = lost.run(secrets).splitlines()
+    lost.crash()
+
+    staging.run(f"{_REBUILD} --address {staging.address} --copy --yes")
+    assert staging.sql("table told") == "before"
+    assert len(former_secrets) > 2 and set(former_secrets).isdisjoint(staging.run(secrets).splitlines())
+    assert "the CA, all passwords" in rebuilt.run(f"{_REBUILD} --address {rebuilt.address} --take-over --yes 2>&1")
+    rebuilt.assert_serves(but=ALONE)
+    assert rebuilt.sql("table told") == "before" and rebuilt.run(secrets).splitlines() == former_secrets
+
+    log.info("the rebuilt cluster gets a standby cluster")
+    staging.run("pgctl leave --local --yes")
+    staging.run(f"{rebuilt.run('pgctl token new --standby-cluster')} --yes --address {staging.address}")
+    write_and_archive(rebuilt, "later")
+    wait_for("the row", lambda: staging.sql("select count(*) from told") == "2")
