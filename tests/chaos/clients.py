@@ -96,8 +96,15 @@ class Pulse:
 
 
 class Consumer:
-    """Reads the writer's rows from the slot wherever the primary is, and confirms what it has. It retries after errors."""
+    """Reads the writer's rows from the slot wherever the primary is, and confirms what it has. It retries after errors.
 
+    Like many real consumers, it creates its slot if that is missing.
+    """
+
+    CREATE = (
+        "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')"
+        " WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'feed')"
+    )
     PEEK = "SELECT lsn, data FROM pg_logical_slot_peek_changes('feed', NULL, 2000)"
     PAUSE = 0.5
 
@@ -110,6 +117,7 @@ class Consumer:
     def read(self, _name: str, run: Callable[[str], list]) -> None:
         if self.stopped or run("SELECT pg_is_in_recovery()") != [(False,)]:
             return
+        run(self.CREATE)
         if changes := run(self.PEEK):
             found = (re.match(r"table public\.load: INSERT: id\[bigint\]:(\d+)", data) for _, data in changes)
             self.received |= {int(row[1]) for row in found if row}

@@ -132,6 +132,14 @@ def no_gap(owed: Set[int], received: Set[int], leader: str) -> Iterable[Violatio
         )
 
 
+def no_phantom(received: Set[int], present: Set[int], leader: str) -> Iterable[Violation]:
+    """A logical consumer that has got a row which a failover has lost gets an error. This one has caught up without any."""
+    if lost := sorted(received - present):
+        yield Violation(
+            f"the logical consumer got no error, and has {len(lost)} rows that are lost, {lost[0]} to {lost[-1]}", (leader,)
+        )
+
+
 def true_downtime(
     events: Sequence[tuple[float, Event]],
     outages: Sequence[Outage],

@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime
 from itertools import chain, takewhile
@@ -217,7 +217,17 @@ class Judge:
 
         cluster.wait("the logical consumer has caught up", caught_up, invariants.HEALED)
         owed = {row.id for row in self._writer.acknowledged[:known] if row.id > consumer.since} - self._lost()
-        return list(invariants.no_gap(owed, consumer.received, cluster.wait_leader()))
+        return [*invariants.no_gap(owed, consumer.received, cluster.wait_leader()), *self._phantoms()]
+
+    def _phantoms(self) -> Iterator[Violation]:
+        """Compares the rows that the consumer has got since it began with those of the leader."""
+        cluster, consumer = self._cluster, self._cluster.consumer
+        # No agent can tell that a primary's disk was put back by a moment, and what its consumer had got by then.
+        rows = tuple(self._writer.acknowledged)
+        put_back = [row.id + 1 for name, at in cluster.data_lost for row in rows if row.member == name and row.at < at]
+        first = max([consumer.since, *put_back])
+        received = {row for row in set(consumer.received) if row > first}
+        yield from invariants.no_phantom(received, self._on_leader(self._writer.present), cluster.wait_leader())
 
     def _resynchronize(self) -> None:
         cluster, state = self._cluster, self._cluster.read()
@@ -246,11 +256,14 @@ class Judge:
         return list(invariants.true_downtime(events, self._pulse.outages(), self._taken, self._stalls.seen, rows))
 
     def _lost(self) -> Set[int]:
+        return self._on_leader(self._writer.lost)
+
+    def _on_leader(self, read_rows: Callable[[], Collection[int]]) -> Set[int]:
         """Asked again when the leader is about to change after all."""
         for _ in range(9):
             with suppress(psycopg2.Error):
-                return frozenset(self._writer.lost())
-        return frozenset(self._writer.lost())
+                return frozenset(read_rows())
+        return frozenset(read_rows())
 
 
 def play_round(judge: Judge, cluster: HostsCluster, events: Sequence[Event]) -> None:

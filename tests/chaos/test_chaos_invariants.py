@@ -124,6 +124,11 @@ def test_a_consumer_that_has_caught_up_may_lack_no_row():
     assert [violation.what[-14:] for violation in invariants.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
 
 
+def test_a_consumer_that_has_caught_up_may_have_no_row_that_the_cluster_has_lost():
+    assert list(invariants.no_phantom({1, 2}, {1, 2, 3}, "a")) == []
+    assert [violation.what[-6:] for violation in invariants.no_phantom({1, 2, 3, 4}, {1, 4}, "a")] == ["2 to 3"]
+
+
 def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
     """Whether each violation is void, on an event at `at` about an outage that ended at 100."""
     outages = [

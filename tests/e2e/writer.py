@@ -48,9 +48,12 @@ class Writer(WritingClient):
 
     def lost(self) -> tuple[int, ...]:
         """Acknowledged writes that the present primary does not have."""
-        rows = self._cluster.query(self._cluster.wait_leader(), "SELECT id FROM load")
-        there = {row[0] for row in rows}
+        there = self.present()
         return tuple(one.id for one in self.acknowledged if one.id not in there)
+
+    def present(self) -> set[int]:
+        """The rows that the present primary has."""
+        return {row[0] for row in self._cluster.query(self._cluster.wait_leader(), "SELECT id FROM load")}
 
     def _pause_after(self, failure: Failure) -> float:
         if failure.of_row:
