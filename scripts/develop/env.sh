@@ -32,9 +32,9 @@ fi
 good_enough='import ensurepip, sqlite3, ssl, sys, venv; sys.exit(sys.version_info < (3, 11))'
 
 # find_python: an interpreter that USER can run, with what an environment is made of.
-# The distribution's comes first: a version manager builds one without optimizations, which is slower.
+# That of .python-version comes first. A bare machine has only the distribution's, on which the packages run.
 find_python() {
-    for candidate in ${PYTHON:-/usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
+    for candidate in ${PYTHON:-python$(cat .python-version) /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
         real=$(interpreter "$candidate") || continue
         # (By way of env: setpriv's own exec still has root's rights, and would reach what the user cannot.)
         if (cd / && $switch env "$real" -c "$good_enough") 2>/dev/null; then
