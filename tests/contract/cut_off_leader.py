@@ -26,6 +26,7 @@ from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
+from tests import web
 from tests.contract import services_kubernetes
 from tests.contract.services import etcd_program, wait_for
 from tests.contract.services_consul import consul_program
@@ -160,7 +161,7 @@ def kubernetes(directory: Path, number: int) -> list[str]:
 def asked(url: str, body: bytes | None = None) -> str:
     """The answer to a request; empty when there is none in time."""
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, body), timeout=1) as answer:
+        with web.urlopen(urllib.request.Request(url, body), timeout=1) as answer:
             return str(answer.read().decode())
     except OSError:
         return ""

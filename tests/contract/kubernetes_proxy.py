@@ -9,6 +9,7 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from tests import web
 from tests.contract.services_kubernetes import KubeApi
 
 
@@ -75,7 +76,7 @@ def between(server: KubeApi) -> Iterator[KubernetesProxy]:
 
         def _pass_on_stream(self) -> None:
             self.close_connection = True
-            with urllib.request.urlopen(self._request(), timeout=10, context=server.context) as answer:
+            with web.urlopen(self._request(), timeout=10, context=server.context) as answer:
                 self.send_response(answer.status)
                 self.send_header("connection", "close")
                 self.end_headers()
@@ -88,7 +89,8 @@ def between(server: KubeApi) -> Iterator[KubernetesProxy]:
                 with urllib.request.urlopen(request, timeout=10, context=server.context) as answer:
                     status, found = answer.status, answer.read()
             except urllib.error.HTTPError as error:
-                status, found = error.code, error.read()
+                with error:
+                    status, found = error.code, error.read()
             if self.command == "GET" and status == 200 and not state.stale:
                 state.seen[self.path] = found
             return (state.lost.pop(0), b"{}") if state.lost and self.command != "GET" else (status, found)

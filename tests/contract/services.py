@@ -23,6 +23,7 @@ import pytest
 from pgctl.cli.demo import host
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.primitives.errors import OutcomeUnknown
+from tests import web
 from tests.signals import send
 
 ETCD_HINT = "needs etcd: apt-get install etcd-server (or put the program in PATH)"
@@ -164,7 +165,7 @@ class Etcd:
 
     def healthy(self) -> bool:
         try:
-            with urllib.request.urlopen(f"{self.url}/health", timeout=1) as answer:
+            with web.urlopen(f"{self.url}/health", timeout=1) as answer:
                 return bool(json.load(answer)["health"] == "true")
         except (OSError, ValueError):
             return False
@@ -172,7 +173,7 @@ class Etcd:
     def post(self, path: str, document: Mapping[str, object]) -> Mapping[str, object]:
         """What another program asks of it."""
         request = urllib.request.Request(self.url + path, json.dumps(document).encode(), method="POST")
-        with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
+        with web.urlopen(request, timeout=PATIENCE) as answer:
             found: Mapping[str, object] = json.load(answer)
             return found
 
@@ -180,7 +181,7 @@ class Etcd:
         """The same of its v2 API."""
         body = b"" if document is None else json.dumps(document).encode()
         asked = {"content-type": "application/json", **(headers or {})}
-        with urllib.request.urlopen(urllib.request.Request(self.url + path, body, asked, method="PUT"), timeout=PATIENCE):
+        with web.urlopen(urllib.request.Request(self.url + path, body, asked, method="PUT"), timeout=PATIENCE):
             pass
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import web
 from tests.contract.services import find, free_ports, wait_for
 from tests.signals import send
 
@@ -111,7 +112,7 @@ class Consul:
         """What another program asks of it."""
         headers = {"X-Consul-Token": token or self._token} if token or self._token else {}
         request = urllib.request.Request(self.url + path, body, headers, method=method)
-        with urllib.request.urlopen(request, timeout=timeout) as answer:
+        with web.urlopen(request, timeout=timeout) as answer:
             text = answer.read()
             found: object = json.loads(text) if text else None
             return found

@@ -22,6 +22,7 @@ import pytest
 
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, Rejected, Store
+from tests import web
 from tests.contract import services
 from tests.contract.certificates import NEW
 from tests.contract.services import Etcd, etcd_program, free_ports, wait_for
@@ -58,6 +59,7 @@ class KubeApi:
         self._command = command(directory, "127.0.0.1", self._port, f"http://127.0.0.1:{etcd_port}", *arguments)
         self._process: subprocess.Popen[bytes] | None = None
         self.context = ssl.create_default_context(cafile=str(directory / "ca.crt"))
+        self.context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CA is a plain one, as in many real clusters
 
     @property
     def port(self) -> int:
@@ -112,7 +114,7 @@ class KubeApi:
         body = None if document is None else json.dumps(document).encode()
         headers = {"Authorization": f"Bearer {token}", "Content-Type": kind}
         request = urllib.request.Request(self.url + path, body, headers, method=method)
-        with urllib.request.urlopen(request, timeout=timeout, context=self.context) as answer:
+        with web.urlopen(request, timeout=timeout, context=self.context) as answer:
             text = answer.read()
             return json.loads(text) if text.lstrip().startswith(b"{") else text
 

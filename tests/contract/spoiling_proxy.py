@@ -128,7 +128,8 @@ def spoiling_proxy(url: str, context: ssl.SSLContext | None = None) -> Iterator[
                 with urllib.request.urlopen(request, timeout=10, context=context) as answer:
                     status, found, sent = answer.status, answer.read(), answer.headers.items()
             except urllib.error.HTTPError as error:
-                status, found, sent = error.code, error.read(), error.headers.items()
+                with error:
+                    status, found, sent = error.code, error.read(), error.headers.items()
             kept = [
                 f"{name}: {value}"
                 for name, value in sent

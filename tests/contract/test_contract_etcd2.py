@@ -18,6 +18,7 @@ from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
+from tests import web
 from tests.contract import services, services_consul
 from tests.contract.conftest import Servers
 from tests.contract.proxy import proxy
@@ -63,7 +64,7 @@ def node(servers: Servers) -> Etcd:
 def put(node: Etcd, path: str, **form: str) -> None:
     """What another program writes."""
     request = urllib.request.Request(f"{node.url}/v2/keys/{path}", urllib.parse.urlencode(form).encode(), method="PUT")
-    with urllib.request.urlopen(request, timeout=5):
+    with web.urlopen(request, timeout=5):
         pass
 
 

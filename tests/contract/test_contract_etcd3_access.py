@@ -3,8 +3,6 @@
 import logging
 import threading
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -19,6 +17,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
+from tests import web
 from tests.contract import services
 from tests.contract.certificates import Authority
 from tests.contract.services import Etcd, settled, wait_for
@@ -58,7 +57,7 @@ def ask_for_passwords(node: Etcd, tls: Tls | None = None) -> None:
 
 def speaks(url: str) -> bool:
     try:
-        urllib.request.urlopen(f"{url}/version", timeout=1).close()
+        web.urlopen(f"{url}/version", timeout=1).close()
     except OSError:
         return False
     return True

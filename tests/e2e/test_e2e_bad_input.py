@@ -15,6 +15,7 @@ import pytest
 from pgctl.cli.demo.plan import Plan
 from pgctl.model.values import merge
 from pgctl.primitives.units import Seconds
+from tests import web
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.editing import edit, section
 
@@ -242,7 +243,7 @@ def test_settings_that_no_member_can_use_leave_the_last_good_ones(cluster: Clust
         f"http://127.0.0.1:{cluster.plan.node(cluster.replicas()[0]).rest_port}/replica?lag=1e999"
     )
     with pytest.raises(urllib.error.HTTPError, match="400"):
-        urllib.request.urlopen(asked, timeout=5)
+        web.urlopen(asked, timeout=5)
 
 
 def test_an_emptied_store_is_filled_again(cluster: Cluster) -> None:

@@ -3,12 +3,13 @@
 import re
 import resource
 import socket
-import urllib.request
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+
+from tests import web
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
 
@@ -38,7 +39,7 @@ def test_rest_clients_cannot_stop_the_primary(build):
     logged, until = len(cluster.log(name)), cluster.clock.now() + TTL
 
     def outlived_its_lease():
-        with urllib.request.urlopen(f"http://{api.netloc}/primary", timeout=60) as answer:
+        with web.urlopen(f"http://{api.netloc}/primary", timeout=60) as answer:
             assert answer.status == 200
         assert len(list(Path(f"/proc/{agent}/fd").iterdir())) < FILES - 16
         return cluster.clock.now() > until
