@@ -17,13 +17,13 @@ case $series in
 *) fail "the tests use no Patroni $series" "Name 3.0, 3.3 or 4." ;;
 esac
 
-found=$(scripts/develop/env.sh)
-eval "$found"
 if [ ! -x "$place/bin/patroni" ]; then
     say "installing Patroni $series in $place"
     rm -rf "$place"
     mkdir -p "$(dirname "$place")"
-    "$(interpreter "$PGCTL_VENV/bin/python")" -m venv --clear "$place.new"
+    # Patroni's users run it on their system's Python, and its earlier releases do not know the latest one.
+    /usr/bin/python3 -m venv --clear "$place.new" 2>/dev/null ||
+        { install_packages python3-venv && /usr/bin/python3 -m venv --clear "$place.new"; }
     "$place.new/bin/pip" install -qq --disable-pip-version-check "$@" psycopg2-binary >&2 ||
         fail "Patroni $series could not be installed" "pip's reason stands above; PyPI must be in reach."
     # Programs name the interpreter by its whole path, so the place is final from the start; the link says that all is there.
