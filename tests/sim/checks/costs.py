@@ -13,6 +13,7 @@ from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.postgres_model import RECORD
 from tests.sim.record import HostTakenDown, JobStarted, Record
+from tests.sim.record_agents import JobEnded
 from tests.sim.record_procedures import Aftermath, ChangeTried, Effect, Ran, StoppedOnRequest
 
 UNNOTICED_GAP = 2.0
@@ -39,13 +40,14 @@ def _measurements(record: Record) -> Iterator[tuple[str, list[Ran]]]:
         others = [each for each in all_runs if each is not ran and (each.label in senders or _is_at_work(each, ran))]
         for scope, (before, _, _) in ran.effects.items():
             has_fault = runs.faults(record, ran.began, ran.at, before.ttl) or len(absences) > (ran.procedure == "reboot")
-            if before.is_steady and not has_fault and not _has_met_announced_limit(ran):
+            if before.is_steady and not has_fault and not _has_met_announced_limit(record, ran, before.leader):
                 yield scope, [ran, *(each for each in others if scope in each.effects)]
 
 
-def _has_met_announced_limit(ran: Ran) -> bool:
-    """Returns whether the primary's start was too slow, and the announcement had named that condition."""
-    return "still starting" in ran.output and announcements.has_step(ran.announcement, "if it is up in time")
+def _has_met_announced_limit(record: Record, ran: Ran, leader: str | None) -> bool:
+    """Returns whether the primary was not up in time, and the announcement had named that condition."""
+    ends = ((each.member, each.job, each.ok) for each in runs.events(record, JobEnded) if ran.began < each.at <= ran.at)
+    return (leader, "Restart", False) in ends and announcements.has_step(ran.announcement, "if it is up in time")
 
 
 def _is_at_work(other: Ran, during: Ran) -> bool:

@@ -53,12 +53,11 @@ def _awaits_probe(record: Record, taken: StatusTaken) -> bool:
 
 
 def _has_new_standby_that_stalls(record: Record, at: float) -> bool:
-    """Returns whether a member has just come back with a disk that stalls. It seems to be what commits have waited for."""
+    """Returns whether a standby whose disk stalls has only just connected, because it or the primary has come back."""
     stalls = (act for act in record.events if isinstance(act, ActBegan) and act.kind == STALL and act.at < at < act.until)
-    returned = {
-        each.member for each in record.events if isinstance(each, AgentBegan) and 0 < at - each.at < STALL_SHOWS_WITHIN
-    }
-    return any(act.member in returned for act in stalls)
+    starts = (each for each in record.events if isinstance(each, AgentBegan | WritesBegan))
+    recent = [each for each in starts if 0 < at - each.at < STALL_SHOWS_WITHIN]
+    return any(isinstance(each, WritesBegan) or each.member == act.member for act in stalls for each in recent)
 
 
 def _losses(record: Record) -> Iterator[tuple[StatusTaken, WritesBegan | None]]:
