@@ -1,5 +1,8 @@
 /* Preloaded, this puts a program's wall clock ahead by as many hours as the file $SHIFTED_CLOCK has bytes. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
+#include <semaphore.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -28,6 +31,13 @@ int clock_gettime(clockid_t clock, struct timespec *value) {
         return -1;
     value->tv_sec += clock == CLOCK_REALTIME ? shift() : 0;
     return 0;
+}
+
+/* A Python that was built for an old C library waits until a time of the wall clock, and the kernel knows of no shift. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *until) {
+    int (*real)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");
+    struct timespec unshifted = {until->tv_sec - shift(), until->tv_nsec};
+    return real(semaphore, &unshifted);
 }
 
 int gettimeofday(struct timeval *value, void *zone) {
