@@ -1,5 +1,6 @@
 """The command line without a store: selecting members, times, trees, phases, tables, progress."""
 
+import json
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -12,10 +13,11 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.documents import explanation_document
-from pgctl.model.event_history.events import Event, EventHistory
+from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.overview import pictures
 from pgctl.model.overview import switchover_phases as phases
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal.lsns import Lsn
@@ -285,6 +287,24 @@ def test_progress_of_a_copy() -> None:
     assert [
         reinit.judge_progress(reinit.StateBefore(before), now, explanation_document.read(told))[0] for now, told, _ in looks
     ] == [wanted for *_, wanted in looks]
+
+
+@pytest.mark.parametrize(
+    ("role", "events", "wanted"),
+    [
+        ("replica", (), Outcome.UNKNOWN),
+        ("primary", (), Outcome.FAILED),
+        ("replica", (Event("1", EventKind.CLONE),), Outcome.UNKNOWN),
+        ("replica", (Event("1", EventKind.CLONE), Event("2", EventKind.REINITIALIZE)), Outcome.DONE),
+    ],
+)
+def test_a_restart_without_a_new_clone_is_no_reinitialization(role, events, wanted):
+    def status(started):
+        fields = {"patroni": {}, "pgctl": {"version": "1"}, "state": "running", "role": role}
+        return schema.read_status("b", json.dumps({**fields, "postmaster_start_time": started}))
+
+    before = reinit.StateBefore(status("1"), clone=Event("1", EventKind.CLONE))
+    assert reinit.judge_progress(before, status("2"), Explanation(recent_events=events))[0] is wanted
 
 
 # --- output -----------------------------------------------------------------------------------------------------------

@@ -62,10 +62,11 @@ class ClonePlans(NamedTuple):
 
 
 class StateBefore(NamedTuple):
-    """A member before the request: its status, and the event of its last reinitialization."""
+    """A member before the request: its status, and the events of its last reinitialization and its last clone."""
 
     status: PeerStatus
     attempt: Event | None = None
+    clone: Event | None = None
 
 
 @options.command("reinit")
@@ -261,7 +262,7 @@ def _read_states_before(context: CommandContext, members: Sequence[Member]) -> d
     statuses = member_operations.ask_status(context, members)
     explanations = member_operations.explain(context, *members)
     return {
-        status.name: StateBefore(status, _last_attempt(explanation))
+        status.name: StateBefore(status, _last_attempt(explanation), _last_clone(explanation))
         for status, explanation in zip(statuses, explanations, strict=True)
     }
 
@@ -270,6 +271,12 @@ def _last_attempt(explanation: Explanation) -> Event | None:
     """Returns the member's event of its last reinitialization, or of a request for one that was not carried out."""
     attempts = [event for event in explanation.recent_events if EventKind.REINITIALIZE in (event.what, event.request)]
     return attempts[-1] if attempts else None
+
+
+def _last_clone(explanation: Explanation) -> Event | None:
+    """Returns the member's event of the last clone that has succeeded, whatever caused it."""
+    clones = (event for event in explanation.recent_events if event.what in (EventKind.REINITIALIZE, EventKind.CLONE))
+    return next((event for event in reversed(list(clones)) if not event.failed), None)
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
@@ -317,10 +324,12 @@ def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explana
             return Outcome.FAILED, failure or attempt.failed
     if explanation.withheld:  # the agent holds back a step that cannot be undone
         return Outcome.STARTED, f"waits, because {explanation.withheld}"
-    return _judge_by_server_state(before, status, failure)
+    # A server also restarts for other reasons, as when its member becomes the leader. Patroni reports no better evidence.
+    may_be_cloned = status.patroni or _last_clone(explanation) not in (None, before.clone)
+    return _judge_by_server_state(before, status, failure, may_be_cloned=may_be_cloned)
 
 
-def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str | None) -> JobState:
+def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str | None, *, may_be_cloned: bool) -> JobState:
     """Returns how far a reinitialization has got, if no job or event shows that. `failure` is the agent's last failure."""
     # Patroni reports neither jobs nor events, so only its state shows a failure.
     if status.patroni and is_failed_start(status.state):
@@ -333,8 +342,10 @@ def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str
             return Outcome.FAILED, failure
         return Outcome.STARTED, status.state
     # The server runs. If it was started after the request, it runs on the new clone. Otherwise it is still the old one.
-    if status.report.postmaster_start_time != before.status.report.postmaster_start_time:
+    if may_be_cloned and status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return Outcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
         return Outcome.FAILED, f"{failure}; its data is as it was"
+    if status.primary:
+        return Outcome.FAILED, "it has become the primary, so its data is as it was"
     return Outcome.UNKNOWN, "has not begun yet"
