@@ -286,14 +286,18 @@ need_s3() (
     ln -sfn "$prefix/bin/rclone" "$(cache_directory)/rclone"
 )
 
+# system_venv DIRECTORY: makes a new virtual environment with the system's Python, which every user can run.
+system_venv() {
+    /usr/bin/python3 -m venv --clear "$1" 2>/dev/null || { install_packages python3-venv && /usr/bin/python3 -m venv --clear "$1"; }
+}
+
 # An emulator of Google Cloud Storage, in a virtual environment of its own.
 need_gcs() (
     prefix=$(cache_directory)/gcs
     umask 022
     if [ ! -x "$prefix/bin/gcp-storage-emulator" ]; then
         say "installing gcp-storage-emulator from PyPI"
-        # The system's Python, which the user who runs the tests can run too.
-        /usr/bin/python3 -m venv --clear "$prefix" 2>/dev/null || { install_packages python3-venv && /usr/bin/python3 -m venv --clear "$prefix"; } || exit
+        system_venv "$prefix" || exit
         "$prefix/bin/pip" install -q --disable-pip-version-check gcp-storage-emulator==2026.7.19 </dev/null >&2 || exit
     fi
     ln -sfn "$prefix/bin/gcp-storage-emulator" "$(cache_directory)/gcp-storage-emulator"

@@ -22,8 +22,7 @@ if [ ! -x "$place/bin/patroni" ]; then
     rm -rf "$place"
     mkdir -p "$(dirname "$place")"
     # Patroni's users run it on their system's Python, and its earlier releases do not know the latest one.
-    /usr/bin/python3 -m venv --clear "$place.new" 2>/dev/null ||
-        { install_packages python3-venv && /usr/bin/python3 -m venv --clear "$place.new"; }
+    system_venv "$place.new"
     "$place.new/bin/pip" install -qq --disable-pip-version-check "$@" psycopg2-binary >&2 ||
         fail "Patroni $series could not be installed" "pip's reason stands above; PyPI must be in reach."
     # Programs name the interpreter by its whole path, so the place is final from the start; the link says that all is there.
