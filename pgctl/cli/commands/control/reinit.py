@@ -275,8 +275,9 @@ def _last_attempt(explanation: Explanation) -> Event | None:
 
 def _last_clone(explanation: Explanation) -> Event | None:
     """Returns the member's event of the last clone that has succeeded, whatever caused it."""
-    clones = (event for event in explanation.recent_events if event.what in (EventKind.REINITIALIZE, EventKind.CLONE))
-    return next((event for event in reversed(list(clones)) if not event.failed), None)
+    kinds = (EventKind.REINITIALIZE, EventKind.CLONE)
+    clones = [event for event in explanation.recent_events if event.what in kinds and not event.failed]
+    return clones[-1] if clones else None
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
@@ -341,7 +342,7 @@ def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str
         if failure and status.state != "creating replica":
             return Outcome.FAILED, failure
         return Outcome.STARTED, status.state
-    # The server runs. If it was started after the request, it runs on the new clone. Otherwise it is still the old one.
+    # The server runs. Only one that was started after the request can run on the new clone.
     if may_be_cloned and status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return Outcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
