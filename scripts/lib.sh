@@ -274,6 +274,12 @@ need_newest_pgbackrest() (
     bin=$(scripts/program.sh pgbackrest newest) || exit
     ln -sfn "$bin/pgbackrest" "$(cache_directory)/pgbackrest-newest"
 )
+# The newest PostgreSQL that pgctl supports, for what only that one has. Prints the directory of its binaries.
+# It may be a beta, so it is not put beside the others, where the tests would upgrade to it.
+need_newest_postgresql() (
+    bin=$(scripts/program.sh postgresql 19) || exit
+    ln -sfn "$bin" "$(postgresql_versions)-newest" && echo "$bin"
+)
 # A scheduler, for the test that a copy runs no job.
 need_pg_cron() (
     bin=$(dirname "$(realpath "$(postgresql_directory)/initdb")")

@@ -23,7 +23,7 @@ import pytest
 from tests import isolation, programs
 from tests.contract import services, services_kubernetes
 from tests.fake_dns import Dns
-from tests.versions import beside_others, later_version, side_by_side
+from tests.versions import beside_others, later_version, set_apart, side_by_side
 
 TESTS = Path(__file__).parent
 _LINKS = pytest.StashKey[Path]()
@@ -355,7 +355,7 @@ def _installed() -> dict[int, Path]:
     in_path = [Path(found).resolve().parent] if (found := shutil.which("postgres")) else []
     packaged = sorted([*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")])
     by_major: dict[int, Path] = {}
-    for place in (*in_path, *side_by_side(), *packaged):
+    for place in (*in_path, *side_by_side(), *packaged, *set_apart()):
         if os.access(place / "postgres", os.X_OK):
             by_major.setdefault(_major(place), beside_others(place))
     return by_major

@@ -15,6 +15,11 @@ def side_by_side() -> list[Path]:
     return sorted(Path(versions).glob("*/bin")) if (versions := os.environ.get("PGCTL_PG_VERSIONS")) else []
 
 
+def set_apart() -> list[Path]:
+    """The binaries of the newest version, which `make services` keeps where no upgrade finds them."""
+    return [Path(f"{versions}-newest")] if (versions := os.environ.get("PGCTL_PG_VERSIONS")) else []
+
+
 def beside_others(bin_dir: Path) -> Path:
     """The same binaries, by a path beside which an agent finds the later versions."""
     return next((link for link in side_by_side() if link.samefile(bin_dir)), bin_dir)

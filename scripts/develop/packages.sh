@@ -1,7 +1,7 @@
 #!/bin/sh
-# packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest (and the
-# newest), Barman, Prometheus, spin, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from
-# conda-forge, Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
+# packages.sh [NAME...]: PostgreSQL and pgBackRest (this release's, and the newest), etcd (this release's, and 3.5), Consul,
+# ZooKeeper, HAProxy, PgBouncer, Barman, Prometheus, spin, a browser, a German locale and the packages NAME..., by apt; a later
+# PostgreSQL from conda-forge, Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 # The name `emulators` brings the servers for the slow tests of Azure, SFTP and a bucket with versions.
 #
@@ -50,6 +50,7 @@ failed=
 
 # What failed there is tried by itself, in a shell of its own, and says why it fails.
 later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
+newest=$(need_newest_postgresql) || say "going on without the newest PostgreSQL"
 (need_etcd) || failed=1
 (need_newer_etcd >/dev/null) || say "going on without a newer etcd"
 (need_consul) || say "going on without Consul"
@@ -80,6 +81,7 @@ zookeeper=
 ! has_zookeeper || zookeeper=/usr/share/java/zookeeper.jar
 tell PostgreSQL "$(postgresql_directory)" 'apt-get install postgresql'
 tell 'a later one' "$later" 'make services, with micromamba in PATH'
+tell 'the newest one' "$newest" 'make services'
 tell etcd "$(command -v etcd || true)" 'apt-get install etcd-server'
 tell 'a newer etcd' "$(command -v etcd-3.5 || true)" 'scripts/develop/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5'
 tell Consul "$(command -v consul || true)" 'scripts/develop/unpack.sh bullseye consul usr/bin/consul, or put the program into PATH'
