@@ -23,7 +23,7 @@ from pgctl.primitives.errors import Failure
 
 def copy_slots(view: ReadView) -> Plan:
     """Restarts the server with copies of logical slots, which this version of PostgreSQL reads only when it starts."""
-    job = CopySlots(conf=upstreams.standby_conf(view), timeout=server_jobs.start_job_timeout(view))
+    job = CopySlots(conf=upstreams.standby_conf(view), timeout=view.settings.start_timeout)
     return server_jobs.start_job(view, job, ", ".join(logical_slots.names_to_copy(view)))
 
 

@@ -149,7 +149,7 @@ def resume(view: View) -> Plan:
     assert record is not None
     ping = Ping(view.me, view.host.conn_url, view.host.api_url, ttl=record.failsafe_ttl or view.settings.ttl)
     conf = upstreams.primary_conf(view)
-    timeout = server_jobs.start_job_timeout(view)
+    timeout = view.settings.start_timeout
     job = (
         Restart(conf=conf, timeout=timeout, at_once=True)
         if view.server.running

@@ -21,14 +21,6 @@ from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
 
-_DEFAULT_START_TIMEOUT = 300
-"""A job may take this many seconds to start the server if `primary_start_timeout` is 0."""
-
-
-def start_job_timeout(view: View) -> float:
-    """Returns the seconds that a job may take to start the server."""
-    return view.settings.primary_start_timeout or _DEFAULT_START_TIMEOUT
-
 
 def start_job(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
     """Starts a job that cannot make the server writable. Disarms the fence first, unless this member stays the leader."""
@@ -99,7 +91,7 @@ def start_primary(view: View) -> Plan:
     if was_read(view) and failover_requests.is_handing_over(view):
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
     preparation = (*reconcile.set_fence(view, armed=True), *_rewrite_sync_before_start(view), *close_request)
-    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_job_timeout(view))
+    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.start_timeout)
     return Plan((*preparation, StartJob(job)), view.memory.put(failover_requests.NO_HANDOVER))
 
 
@@ -131,7 +123,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     request = view.member_request
     requested_timeout = request.timeout if isinstance(request, RestartRequest) else None
     conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
-    timeout = requested_timeout or start_job_timeout(view)
+    timeout = requested_timeout or view.settings.start_timeout
     # A timeout that an operator has set is `firm`: it also ends a shutdown checkpoint that still makes progress.
     operator_set_timeout = bool(requested_timeout or (primary and view.settings.primary_stop_timeout))
     sync_standbys: tuple[str, ...] = ()

@@ -186,7 +186,7 @@ def another_asked_to_lead(view: ReadView) -> bool:
     if request is None or not failover_requests.is_due(view) or not within_grace:
         return False
     if request.candidate and request.candidate != view.me:
-        peer = next((peer for peer in view.peers or () if peer.name == request.candidate), None)
+        peer = view.peer(request.candidate)
         # The candidate gets its time, unless it was asked and its server does not answer.
         return peer is None or peer.reachable
     # A request that names this member as the leader to replace is meant for any other member.

@@ -181,8 +181,7 @@ def server_down(view: View) -> bool:
 
 @fact("the primary was shut down cleanly", "the server was not shut down cleanly as a primary", show_control)
 def cleanly_stopped(view: View) -> bool:
-    control = view.server.control
-    return view.server.phase is Phase.DOWN and control is not None and control.state == "shut down"
+    return view.server.phase is Phase.DOWN and view.server.shutdown_lsn is not None
 
 
 @fact(
@@ -195,8 +194,7 @@ def nearly_stopped(view: View) -> bool:
 
     This also holds when all processes have ended, and the job that stops the server has yet to report that.
     """
-    control = view.server.control
-    return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
+    return view.server.phase in (Phase.STOPPING, Phase.DOWN) and view.server.shutdown_lsn is not None
 
 
 @fact(

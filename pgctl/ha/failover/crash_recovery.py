@@ -27,7 +27,6 @@ from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import View
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
-from pgctl.model.settings.settings_table import Settings
 from pgctl.model.wal import replay
 from pgctl.primitives.units import Instant
 
@@ -43,8 +42,6 @@ MUCH_WAL = 64 * 1024**2
 """Bytes since the last checkpoint, which no server replays and writes out within FAILOVER_DURATION seconds."""
 _SLIGHT_BACKLOG = 1024**2
 """A standby with fewer bytes than this to replay counts as quicker than any crash recovery."""
-DEFAULT_START_TIMEOUT = Settings().primary_start_timeout
-"""A promotion has this many seconds if `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 REACQUIRE_DELAY = 10.0
 """Seconds that others have to acquire the leader lock that this member released, before it may acquire it again."""
 NOT_UP = (Phase.DOWN, Phase.STARTING)
@@ -116,7 +113,7 @@ def start_timeout(view: View) -> float:
     """Returns the seconds that the server has to come up, or to be promoted."""
     limit = view.settings.primary_start_timeout
     if view.server.phase is Phase.STANDBY:
-        return max(SHORT_START_TIMEOUT, limit or DEFAULT_START_TIMEOUT)
+        return max(SHORT_START_TIMEOUT, view.settings.start_timeout)
     if view.recall(Downtime).stopped_by_job and remote_primary.standby_cluster(view) is not None:
         limit = limit or SHORT_START_TIMEOUT  # a demotion is no crash, so its server is started
     control = view.server.control

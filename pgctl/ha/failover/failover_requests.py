@@ -61,11 +61,10 @@ def observe_handover(view: View) -> Handover:
     if view.another_leads or stop_failed or not is_handing_over(view):
         return NO_HANDOVER
     handover = view.recall(Handover)
-    control = view.server.control
     if view.server.phase is Phase.PRIMARY:
         return handover._replace(shutdown_lsn=None)
-    if view.leads and control is not None and control.state == "shut down":
-        return handover._replace(shutdown_lsn=control.checkpoint_lsn)
+    if view.leads and view.server.shutdown_lsn is not None:
+        return handover._replace(shutdown_lsn=view.server.shutdown_lsn)
     return handover
 
 

@@ -83,9 +83,7 @@ def _start_timeout_avoiding_harm(view: ReadView) -> float:
 def _winner(view: ReadView) -> PeerStatus | None:
     """Returns the member that would win the election if this one released the leader lock."""
     candidates = takeover.outcome(view).candidates  # best first
-    if not candidates:
-        return None
-    return next((peer for peer in view.peers or () if peer.name == candidates[0]), None)
+    return view.peer(candidates[0]) if candidates else None
 
 
 def _failover_does_harm(view: ReadView) -> bool:

@@ -36,7 +36,6 @@ from pgctl.ha.types.effects import Answer, HoldLease, ReadPredecessor, Request
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import data_assessment, fast_failover
 from pgctl.model.members.member import DOWN_STATES, Member, State
-from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, PredecessorState
 from pgctl.model.stored import membership
 from pgctl.model.wal.lsns import Lsn
@@ -108,7 +107,7 @@ def with_answers(view: View) -> View:
     if not was_read(view) or (name := _predecessor(view)) is None:
         return view
     remembered = view.recall(Vacancy)
-    answer = _answer_of(view, name)
+    answer = view.peer(name)
     if answer is not None and answer.has_probed and answer.report.pause:
         may_run = answer.primary if answer.reachable else answer.state not in DOWN_STATES
         remembered = remembered._replace(was_paused_primary=may_run)
@@ -147,7 +146,7 @@ def question(view: View) -> ReadPredecessor | None:
     """Returns the question to the predecessor's server, if no agent answers for it and the fence may not have acted."""
     if not was_read(view) or (name := _predecessor(view)) is None:
         return None
-    answer = _answer_of(view, name)
+    answer = view.peer(name)
     if answer is not None and answer.has_probed:
         return None
     # A host that is lost would delay the cycle, so it is asked only by a member that depends on its answer.
@@ -183,7 +182,7 @@ def _is_retired(view: ReadView, name: str) -> bool:
         return True  # it has recorded that in the DCS, after its shutdown
     if name in _primaries_with_agent(view) or view.predecessor is PredecessorState.PRIMARY:
         return False
-    answer = _answer_of(view, name)
+    answer = view.peer(name)
     if answer is not None and answer.has_probed:
         if answer.state in DOWN_STATES or (answer.state == State.STOPPING and not view.recall(Vacancy).was_paused_primary):
             return True
@@ -201,14 +200,10 @@ def _is_retired(view: ReadView, name: str) -> bool:
 
 
 def _streams_without_agent(view: ReadView, name: str) -> bool:
-    answer = _answer_of(view, name)
+    answer = view.peer(name)
     upstream = upstreams.observe(view).upstream
     is_upstream = upstream is not None and upstream.name == name and view.server.replication_state == "streaming"
     return is_upstream and answer is not None and answer.unserved
-
-
-def _answer_of(view: View, name: str) -> PeerStatus | None:
-    return next((peer for peer in view.peers or () if peer.name == name), None)
 
 
 def _primaries_with_agent(view: ReadView) -> list[str]:

@@ -271,7 +271,7 @@ def leader_to_ask(view: ReadView) -> str | None:
 def promised_leader_status(view: View) -> PeerStatus | None:
     """Returns the answer of the leader that has this member's latest promise, if it was asked."""
     ping = view.promise.ping if view.promise is not None else None
-    return next((peer for peer in view.peers or () if ping is not None and peer.name == ping.name), None)
+    return None if ping is None else view.peer(ping.name)
 
 
 def promise_left(view: View) -> float:
@@ -311,5 +311,5 @@ def expects_early_release(view: View) -> bool:
 
 def has_former_leader_given_up(view: View) -> bool:
     """Returns whether the former leader answers that it is no longer the leader, not even in failsafe mode."""
-    former_leader = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
+    former_leader = view.peer(view.recall(Vacancy).former_leader)
     return former_leader is not None and former_leader.is_out_of_failsafe_mode

@@ -11,8 +11,6 @@ from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting, TimelineHistory
 
-_CLEANLY_STOPPED_PRIMARY = "shut down"
-"""This is a state in pg_control. That of a cleanly stopped standby is "shut down in recovery"."""
 AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"
 """This text tells the operator why a member keeps its data if `upstream_was_reset` holds."""
 
@@ -53,9 +51,9 @@ def _have_files_diverged(server: ServerState, control: ControlData, history: Tim
 
     A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
     """
-    if control.state == _CLEANLY_STOPPED_PRIMARY:
-        # The WAL ends with the shutdown checkpoint, whose record starts at checkpoint_lsn and ends beyond it.
-        after_checkpoint = Lsn(control.checkpoint_lsn + 1)
+    if server.shutdown_lsn is not None:
+        # The WAL ends with the shutdown checkpoint, whose record ends beyond that position.
+        after_checkpoint = Lsn(server.shutdown_lsn + 1)
         return not timelines.can_follow(history, control.checkpoint_timeline, after_checkpoint)
     wal_end = None if server.wal_end == UNKNOWN_END else server.wal_end
     wal_end_can_follow = wal_end is not None and timelines.can_follow(history, wal_end.timeline, wal_end.lsn)
@@ -78,7 +76,7 @@ def is_unproven(view: View) -> bool:
     control = view.server.control
     if view.server.phase is not Phase.DOWN or history is None or control is None:
         return False
-    is_crashed_primary = was_primary(control) and control.state != _CLEANLY_STOPPED_PRIMARY
+    is_crashed_primary = was_primary(control) and not control.cleanly_stopped
     if not is_crashed_primary or history.parted or not has_diverged(view):
         return False
     # A last checkpoint beyond the fork would prove the divergence.

@@ -66,8 +66,8 @@ def observe(view: View) -> Evidence:
 def with_answers(view: View) -> View:
     """Returns the view with what the last primary has answered in this cycle of an election."""
     name = _last_primary(view) if was_read(view) and view.cluster.leader is None else None
-    answer = next((peer for peer in view.peers or () if peer.name == name and peer.answered), None)
-    if answer is None:
+    answer = view.peer(name)
+    if answer is None or not answer.answered:
         return view
     evidence = view.recall(Evidence)._replace(former_wal_end=answer.report.final_wal_end)
     return replace(view, memory=view.memory.put(evidence))

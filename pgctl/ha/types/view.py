@@ -343,6 +343,10 @@ class View:
         """The fence's margin for the present lease. If the lease has none, it follows from the settings."""
         return self.settings.margin if self.lease.margin is None else self.lease.margin
 
+    def peer(self, name: str | None) -> PeerStatus | None:
+        """Returns that member's answer, or None if this cycle has not asked it."""
+        return next((peer for peer in self.peers or () if peer.name == name), None)
+
     def recall(self, kind: type[Part]) -> Part:
         """Returns the part of the memory that has the type `kind`, or its defaults if nothing is remembered."""
         return self.memory.of(kind)

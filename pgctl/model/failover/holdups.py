@@ -31,8 +31,6 @@ _OTHER_STEPS_S = 30.0
 """Seconds for the other steps of a stop: waiting for open transactions, pausing the poolers, and forcing the shutdown."""
 _USEFUL_ROUND_RATIO = 0.8
 """A round of preparation counts as shorter if it takes at most this share of the round before."""
-_DEFAULT_START_TIMEOUT_S = 300
-"""Seconds that a start may take if its timeout is 0."""
 _MAX_CLIENTS_SHOWN = 3
 
 SlotPatience = Callable[[str], float]
@@ -66,7 +64,7 @@ def longest_stop(settings: Settings) -> float:
 def longest_restart(settings: Settings, start_timeout: float) -> float:
     """Returns the seconds that a restart may take. A `start_timeout` above `CHECKPOINT_WITHIN` extends that limit too."""
     longer_checkpoint_s = max(0.0, start_timeout - CHECKPOINT_WITHIN)
-    start_s = max(start_timeout or _DEFAULT_START_TIMEOUT_S, settings.ttl)
+    start_s = max(start_timeout or settings.start_timeout, settings.ttl)
     return longest_stop(settings) + longer_checkpoint_s + start_s
 
 

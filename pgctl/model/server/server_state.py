@@ -381,6 +381,11 @@ class ServerState:
         return self.phase in RUNNING
 
     @property
+    def shutdown_lsn(self) -> Lsn | None:
+        """Where the shutdown checkpoint begins, if pg_control shows that a primary has ended its WAL with one."""
+        return self.control.checkpoint_lsn if self.control is not None and self.control.state == "shut down" else None
+
+    @property
     def may_have_orphans(self) -> bool:
         """Whether the postmaster is gone without a clean shutdown. Backends that outlive it can still commit."""
         return not self.running and not (self.control is not None and self.control.cleanly_stopped)

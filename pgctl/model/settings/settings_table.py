@@ -73,6 +73,11 @@ class Settings(NamedTuple):
     accepted_findings: tuple[str, ...] = ()
 
     @property
+    def start_timeout(self) -> float:
+        """Seconds for a start or a promotion. A setting of 0 is only meant for a crash, so the default applies then."""
+        return self.primary_start_timeout or Settings().primary_start_timeout
+
+    @property
     def stop_timeout(self) -> float:
         """Seconds for an orderly shutdown.
 

@@ -301,13 +301,12 @@ def has_handed_over_data(view: ReadView) -> bool:
     version has since lost in a failover.
     """
     upgrade = view.cluster.upgrade
-    control = view.server.control
     has_led_live_upgrade = upgrade.method == LIVE and upgrade.leader == view.me
     is_kept_for_rollback = upgrade.rollback_member == view.me
     # Before the handover nothing was handed over, and after a fallback `leader` names the lost new primary.
     if upgrade.revocable or not has_led_live_upgrade or is_kept_for_rollback or upgrade.fallback:
         return False
-    is_cleanly_stopped = not view.server.running and control is not None and control.state == "shut down"
+    is_cleanly_stopped = not view.server.running and view.server.shutdown_lsn is not None
     return is_cleanly_stopped and upgrade.old != "" and view.server.system_identifier == upgrade.old
 
 
