@@ -142,7 +142,7 @@ def _automatic_election(view: ReadView) -> Election:
     return Election(
         data_assessment.with_confirmations(view.cluster, {} if view.leads else known_positions),
         leader=own_data.status(view) if view.leads else None,
-        follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
+        follows_switchover=switchover_is_due and leader_just_left,
         former_leader=former_leader if another_has_left else None,
         seen_leader=former_leader,
         remembered_voters=emptied_dcs.remembered_voters(view),

@@ -45,7 +45,7 @@ class Election(NamedTuple):
     leader: PeerStatus | None = None
     """This is the status of the member that holds the leader lock."""
     follows_switchover: bool = False
-    """The former leader has just stopped for a switchover, which must lose nothing."""
+    """The former leader has just released the leader lock for a switchover."""
     promises_over: bool = False
     """The election is held after the promises of failsafe mode have ended."""
     made_synchronous: bool = False
@@ -487,10 +487,11 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     if is_requested and _has_other_leader(election, member):
         # The leader sends the remaining WAL as it stops. Writes wait meanwhile, so the lag is limited all the same.
         return cluster.settings.maximum_lag_on_failover
-    if is_requested or election.follows_switchover:
+    is_standby_cluster = cluster.settings.standby_cluster is not None
+    if is_requested or (election.follows_switchover and not is_standby_cluster):
         # No leader is left to send the remaining WAL, so a switchover allows no lag. A standby cluster has no writes of its
         # own to lose.
-        may_lose_wal = _accepts_losses(election) or cluster.settings.standby_cluster is not None
+        may_lose_wal = _accepts_losses(election) or is_standby_cluster
         return None if may_lose_wal else 0
     # Patroni applies the limit to itself in every mode.
     is_limited = member.patroni or not _wins_only_with_every_commit(election, member)

@@ -10,9 +10,10 @@ A member *votes* for a candidate if it has no WAL that the candidate lacks. A *s
 but from which a candidate can fetch WAL. In synchronous mode the DCS key `/sync` lists the leader and its synchronous
 standbys, and its `quorum` is the number of votes that a candidate needs from the other listed members.
 
-Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise. That also
-holds while its server recovers. Two equal members may both try, and one of them acquires the leader lock. No candidate waits
-for an unreachable member: with asynchronous replication maximum_lag_on_failover limits the loss.
+Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise, or it has
+handed a standby cluster over. That also holds while its server recovers. Two equal members may both try, and one of them
+acquires the leader lock. No candidate waits for an unreachable member: with asynchronous replication maximum_lag_on_failover
+limits the loss.
 
 With synchronous replication the winner must have every acknowledged commit. Among any `quorum` + 1 listed members at least
 one has each such commit (`ha.sync.planner`); without quorum commit `quorum` is 0. The winner and its voters are that many,
@@ -197,7 +198,8 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     needed_sources = [other for other in needs_wal_of if other.reachable]
     source = _source_for(election, member, needed_sources) or _source_unless_needless(election, member, others, sources)
 
-    contenders = [other for other in others if elections.worth_waiting_for(election, other)]
+    willing = (other for other in others if not _has_left_standby_lead(election, other))
+    contenders = [other for other in willing if elections.worth_waiting_for(election, other)]
     answering = (other for other in contenders if _is_reachable_and_listed(cluster, other))
     rivals = (other for other in answering if elections.rank(election, other) > elections.rank(election, member))
     awaited = (other for other in contenders if _may_be_ahead(election, other, member))
@@ -214,6 +216,16 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
         awaited=() if cluster.synchronous else tuple(awaited),
         needs_wal_of=tuple(other.name for other in needs_wal_of),
     )
+
+
+def _has_left_standby_lead(election: Election, member: PeerStatus) -> bool:
+    """Returns whether that member has just released the leader lock of a standby cluster for a switchover.
+
+    It keeps receiving WAL, so it is often ahead, and it waits for another member to take over. If that one waited for it in
+    turn, nobody would. Its further WAL is on the remote primary too.
+    """
+    is_standby_cluster = election.cluster.settings.standby_cluster is not None
+    return is_standby_cluster and election.follows_switchover and member.name == election.former_leader
 
 
 def _votes_needed(cluster: Cluster, member: PeerStatus, others: Collection[PeerStatus], *, is_in_doubt: bool) -> int:

@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from pgctl.model.failover import failover_outcome
-from pgctl.model.failover.election import Reason
+from pgctl.model.failover.election import Election, Reason
 from pgctl.model.members.member import Member, Tags
 from pgctl.model.overview import forecast
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import WalEnd
-from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
@@ -34,6 +34,17 @@ def test_the_synchronous_standby_is_promoted_without_a_loss():
     found = outcome(SYNCHRONOUS, b={"lsn": END - 30 * MB})
     assert (found.candidates, found.source, found.lossless) == (("b",), "", True)
     assert found.blockers["c"].reason is Reason.NOT_SYNCHRONOUS
+
+
+@pytest.mark.parametrize(
+    ("remote", "follows_switchover", "rivals"),
+    [(StandbyCluster("h"), True, ("c",)), (StandbyCluster("h"), False, ("a", "c")), (None, True, ("a", "c"))],
+)
+def test_nobody_waits_for_the_member_that_has_handed_a_standby_cluster_over(remote, follows_switchover, rivals):
+    cluster = ASYNCHRONOUS._replace(leader=None, settings=Settings(standby_cluster=remote))
+    election = Election(cluster, follows_switchover=follows_switchover, former_leader="a")
+    a, b, c = (PeerStatus(name, True, lsn=END + ahead, timeline=1) for name, ahead in (("a", 16), ("b", 0), ("c", 8)))
+    assert failover_outcome.standing(election, b, (a, c)).rivals == rivals
 
 
 def test_another_standby_is_promoted_with_the_wal_of_one_that_may_not_be():
