@@ -423,6 +423,8 @@ def _replication_blockers(election: Election, member: PeerStatus, data: Assessme
     yield from _timeline_blockers(election, member, data)
     if (primary := _primary_asked_to_switch(election)) is not None:
         yield from _streaming_blockers(election.cluster, primary, member)
+    elif _may_cut_standby_cluster_off(election, member):
+        yield Blocker(Reason.NOT_STREAMING, "does not stream, so the cluster might get no more WAL with it as the leader")
 
 
 def _commit_loss_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
@@ -540,6 +542,21 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
         is_connected = sender is not None and sender.state == "streaming"
     if not is_connected:
         yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
+
+
+def _may_cut_standby_cluster_off(election: Election, member: PeerStatus) -> bool:
+    """Returns whether a switchover would replace a standby leader that streams by a member that does not.
+
+    If the leader gets no WAL either, any other member may do better. Such a leader does not wait for its candidate, so one
+    that is connected counts as streaming while it still catches up, or while its key is late.
+    """
+    cluster = election.cluster
+    is_switchover = election.request is not None and election.request.switchover and _has_other_leader(election, member)
+    if not is_switchover or cluster.settings.standby_cluster is None or not membership.is_streaming(cluster.leader_member):
+        return False
+    key = cluster.member(member.name)
+    is_connected = election.leader is not None and election.leader.sender_to(member.name) is not None
+    return key is not None and not (is_connected or membership.is_streaming(key) or membership.omits_stream(key))
 
 
 def _primary_asked_to_switch(election: Election) -> PeerStatus | None:

@@ -9,6 +9,7 @@ from pgctl.model.members.member import Tags
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import UnreachedAgent
+from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -211,6 +212,21 @@ def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> No
     assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
     remote = cluster._replace(settings=Settings(check_timeline=True, standby_cluster=StandbyCluster("h")))
     assert failover_checks.rejections(remote, FailoverRequest("a", "b"), now=NOW, statuses=behind) == ()
+
+
+@pytest.mark.parametrize(
+    ("streaming", "connected", "leader", "is_refused"),
+    [("a", "", "a", True), ("ab", "", "a", False), ("a", "b", "a", False), ("", "", "a", False), ("a", "", None, False)],
+    ids=["no stream", "streams", "catches up", "the leader has no stream either", "failover"],
+)
+def test_a_standby_leader_that_streams_switches_over_only_to_a_member_that_does(streaming, connected, leader, is_refused):
+    states = {name: "streaming" if name in streaming else "" for name in "ab"}
+    members = tuple(member(name)._replace(state="running", replication_state=state) for name, state in states.items())
+    cluster = THREE._replace(settings=Settings(standby_cluster=StandbyCluster("h")), members=members)
+    senders = tuple(WalSender("replicator", name, None, "catchup", "async", 0) for name in connected)
+    statuses = {"a": PeerStatus("a", True, state="running", senders=senders), "b": answered(state="running")}
+    found = failover_checks.rejections(cluster, FailoverRequest(leader, "b"), now=NOW, statuses=statuses, final=True)
+    assert ["b does not stream" in each.hint for each in found] == [True] * is_refused
 
 
 def test_a_candidate_that_stays_asynchronous_is_refused_with_the_reason() -> None:

@@ -98,11 +98,11 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         return Turn.of(_success_result(name, result, downtime.max_s), before=request.keys)
 
 
-def blocker(seen: Observation) -> str | None:
-    """Returns why a switchover is not possible, or None if it is."""
+def blocker(seen: Observation, *, final: bool = False) -> str | None:
+    """Returns why a switchover is not possible, or None if it is. With `final` no standby is expected to catch up."""
     request = sync_candidate.request_to_hand_over(seen.keys, seen.keys.leader_name)
     try:
-        switchover.check_request(seen.keys, request, seen.reading.answer_by_name, seen.reading.now)
+        switchover.check_request(seen.keys, request, seen.reading.answer_by_name, seen.reading.now, final=final)
     except PgctlError as error:
         return error.with_hint
     return None

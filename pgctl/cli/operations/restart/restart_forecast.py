@@ -220,7 +220,8 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
     expected = _build_forecast(restart, seen, unready, down)
     switches_over = options.switchover and restart.before.leader_member in restart.members
-    blocker = leader_restart.blocker(seen) if switches_over else None
+    # The leader would wait for a standby to catch up, but nothing promises that one which does not stream ever will.
+    blocker = leader_restart.blocker(seen, final=bool(restart.not_streaming)) if switches_over else None
     if blocker and not any(blocker in problem for problem in expected.problems):
         return expected._replace(problems=(*expected.problems, blocker), is_partial=len(restart.members) > len(unready) + 1)
     return expected
