@@ -26,6 +26,8 @@ class Changes:
     in_effect: Mapping[str, str] = field(default_factory=DEFAULTS.copy)
     has_failed: bool = False
     """The server has fallen back from `UNUSABLE` to its former values."""
+    is_overridden: bool = False
+    """The host's own file sets the default of `SIZE`, which goes before the cluster's settings."""
     limit_of_primary: int = int(DEFAULTS[LIMIT])
     installed: int = 0
     """The minor version of the binaries on the host."""
@@ -33,7 +35,14 @@ class Changes:
 
     def write(self, parameters: Mapping[str, object]) -> None:
         self.written = {name: str(parameters.get(name) or default) for name, default in DEFAULTS.items()}
+        if self.is_overridden:
+            self.written = {**self.written, SIZE: DEFAULTS[SIZE]}
         self.has_failed = self.has_failed and self.is_unusable
+
+    def override(self) -> None:
+        """Sets a usable value in the host's own file."""
+        self.is_overridden = True
+        self.write(self.written)
 
     @property
     def is_unusable(self) -> bool:

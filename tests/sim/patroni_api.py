@@ -98,7 +98,7 @@ class _Request:
         if patroni.action is not None:
             return 503, f"{patroni.action} {ApiAnswer.BUSY}"
         patroni.begin_restart()
-        if patroni.node.server.standby and any(each.leads_in_failsafe_mode for each in patroni.node.peers.values()):
+        if patroni.node.server.standby and self._is_lock_unheld():
             status, text = self._restart_without_agent()
         else:
             status, text = self._pass_on({name: value for name, value in self._body.items() if name == "timeout"})
@@ -106,8 +106,13 @@ class _Request:
         patroni.end_restart(has_failed=not is_known)
         return (status, text) if is_known else (503, ApiAnswer.RESTART_FAILED)
 
+    def _is_lock_unheld(self) -> bool:
+        """Returns whether there is no leader, or only one that lacks the DCS."""
+        peers = self._patroni.node.peers.values()
+        return stored.holder(self._shared_store) is None or any(each.leads_in_failsafe_mode for each in peers)
+
     def _restart_without_agent(self) -> Answer:
-        """Patroni restarts a standby whose leader lacks the DCS. Our agent refuses that, but starts one that is down."""
+        """Patroni restarts a standby while nobody holds the lock. Our agent refuses that, but starts one that is down."""
         node = self._patroni.node
         born = node.server.born
         gives_up_at = node.world.now + 30.0

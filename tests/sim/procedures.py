@@ -405,11 +405,18 @@ def _announcement_of(dry_run: Run) -> Announcement:
 
 
 def _take_value_back(world: World) -> None:
-    """Removes the unusable value from the settings. An emptied DCS has none until an agent has written them again."""
+    """Removes the unusable value from the settings. An emptied DCS has none until an agent has written them again.
+
+    That may need the vote of a member whose server Patroni cannot start, so the operator overrides the value on such a host.
+    """
     if keys.CONFIG in world.shared_store.rows:
         _set_parameter(world, changes_model.SIZE, None)
-    else:
-        world.at(1.0, partial(_take_value_back, world))
+        return
+    for node in world.nodes.values():
+        if node.patroni and node.server.changes.is_unusable and not node.server.running:
+            world.tell(f"{node.name}: the operator overrides {changes_model.SIZE} in the host's own file")
+            node.server.changes.override()
+    world.at(1.0, partial(_take_value_back, world))
 
 
 def _set_parameter(world: World, name: str, value: object) -> None:

@@ -2,9 +2,12 @@
 
 import pytest
 
+from tests.sim import modes
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
+from tests.sim.modes import Mode
 from tests.sim.patroni_model import OLD, VERSIONS
+from tests.sim.record_procedures import Ran
 from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
@@ -27,3 +30,29 @@ def test_patroni_does_what_it_can_and_refuses_the_rest(patroni):
     assert "c answers POST /reinitialize: 200 reinitialize started" in story
     assert 'b answers POST /switchover: 200 Successfully switched over to "a"' in story
     assert "c answers POST /drain: 501" in story
+
+
+def test_patroni_restarts_a_standby_while_there_is_no_leader():
+    tags = (("b", "nofailover", True), ("c", "nofailover", True))
+    plan = Plan(
+        5.0,
+        "",
+        (Act(2.0, "pgctl restart MEMBER", "b"),),
+        Mode.STANDBY,
+        after=0.0,
+        tags=tags,
+        first="a",
+        patroni=tuple((name, VERSIONS[0]) for name in "abc"),
+        lasting=(Act(0.0, "cut store", LEADER),),
+    )
+    outcome = run(1, plan)
+    assert not outcome.violations, shorter(outcome)
+    ran = next(each for each in outcome.record.events if isinstance(each, Ran))
+    assert (ran.effects["sim"].before.leader, ran.code) == (None, 0)
+
+
+def test_a_value_that_keeps_the_voters_of_an_emptied_dcs_down_is_overridden_on_their_hosts():
+    acts = (Act(18.9, "power cut", LEADER, 8), Act(19.0, modes.SET_UNUSABLE, "other"), Act(22.9, "empty store", LEADER))
+    outcome = run(63000404, Plan(15.0, "", acts, Mode.QUORUM, patroni=(("b", VERSIONS[0]), ("c", VERSIONS[0]))))
+    assert not outcome.violations, shorter(outcome)
+    assert "b: the operator overrides shared_buffers" in "\n".join(outcome.story)
