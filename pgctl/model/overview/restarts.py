@@ -85,7 +85,10 @@ def revert_advice(cluster: Cluster, failure: FailedStart) -> str:
         instructions.append(f"with `{' '.join(map(shell_word, command))}`")
     if set_locally:
         instructions.append(f"where {', '.join(set_locally)} was set: with ALTER SYSTEM, or in a file of that host")
-    return f"take it back {', and '.join(instructions)}"
+    advice = f"take it back {', and '.join(instructions)}"
+    if cluster.config is None:  # the member uses its own copy of them, and `pgctl edit-config` cannot change that
+        advice += ". If it was among the settings that the DCS has lost, override it in the member's own file"
+    return advice
 
 
 def _stored_parameters(cluster: Cluster) -> set[str]:

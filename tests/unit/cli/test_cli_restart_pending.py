@@ -64,6 +64,11 @@ def test_the_advice_is_to_take_the_change_back(fallen_back):
     assert len(remedies) == 2 and all("-p huge_pages=null" in each and "--pending" not in each for each in remedies)
 
 
+def test_a_value_of_the_settings_that_the_dcs_has_lost_is_overridden_on_the_host(fallen_back):
+    fallen_back.store.delete("config", budget=BUDGET)
+    assert "the DCS has lost, override it in the member's own file" in fallen_back.run(*CRON).stderr
+
+
 @pytest.mark.parametrize("reasons", [HUGE, {}])
 def test_a_server_that_stays_down_fails_every_run(prod, reasons):
     order = record_order(prod)
