@@ -176,6 +176,26 @@ def test_standbys_get_a_lowered_limit_after_their_primary():
     assert [each.member for each in events if isinstance(each, ChangeTried)] == ["a", "b", "c"]
 
 
+@pytest.mark.parametrize("options", [(), ("--scheduled", "+15s")], ids=["now", "scheduled"])
+def test_standbys_try_new_binaries_before_the_primary_lowers_a_limit(options):
+    acts = (
+        Act(1.5, modes.INSTALL_BINARIES, "other"),
+        Act(2.5, modes.LOWER_LIMIT, "other"),
+        Act(10.0, "pgctl restart", "other", 100.0, caller=Caller(options)),
+    )
+    events = play(Plan(9.0, "", acts, Mode.SYNCHRONOUS, after=0.0, first="a"))
+    assert "".join(each.member for each in events if isinstance(each, StoppedOnRequest)) == "bcabc"
+
+
+@pytest.mark.parametrize("mode", [Mode.STANDBY, Mode.ASYNCHRONOUS])
+def test_a_restart_hands_over_to_no_member_that_cannot_stream_and_its_dry_run_says_so(mode):
+    acts = (Act(1.5, modes.CHANGE_SIZE, "other"), Act(2.0, "pgctl restart --pending --switchover", "other", pause=3.5))
+    plan = Plan(5.0, "", acts, mode, after=0.0, tags=(("b", "nofailover", True),), first="a")
+    ran = next(each for each in play(replace(plan, lasting=(Act(0.0, "refuse stream", "c"),))) if isinstance(each, Ran))
+    assert (ran.dry_run.code, ran.code, ran.effects["sim"].after.leader) == (1, 1, "a")
+    assert "no candidate is eligible: c does not stream" in ran.output
+
+
 @pytest.mark.parametrize(
     "kinds", [(modes.INSTALL_BINARIES, modes.MINOR_UPGRADE), (modes.CHANGE_SIZE, "pgctl restart --pending --switchover")]
 )

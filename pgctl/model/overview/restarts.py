@@ -287,12 +287,15 @@ def clone_in_progress(cluster: Cluster, name: str, senders: Iterable[WalSender |
 # --- taking turns ---------------------------------------------------------------------------------------------------
 
 
-def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
+def restart_order(cluster: Cluster, members: Sequence[Member], *, only_if_pending: bool) -> tuple[Member, ...]:
     """Returns the order in which the members restart: the standbys by name, and then the leader.
 
     A limit must be lowered on the leader first, so in that case the standbys restart after it. A standby that has other
     changes too restarts twice, before and after the leader: it needs a raised limit before its primary has it, and its
     start shows whether a server works with the other changes.
+
+    Unless the restart is `only_if_pending`, it may be meant for a change that is never reported as pending, such as new
+    binaries or libraries. So each standby that can be asked then counts as having other changes.
     """
     standbys = sorted((member for member in members if member.name != cluster.leader_name), key=lambda member: member.name)
     leader = next((member for member in members if member.name == cluster.leader_name), None)
@@ -302,7 +305,8 @@ def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, 
     standbys_show_lowering = UNNAMED_CHANGE in testable_changes(leader) and any(map(limits_to_lower, standbys))
     if not limits_lowered_by_leader(leader) and not standbys_show_lowering:
         return (*standbys, leader)
-    restarted_twice = [standby for standby in standbys if testable_changes(standby)]
+    may_have_unreported_change = [] if only_if_pending else [standby for standby in standbys if standby.api_url]
+    restarted_twice = [standby for standby in standbys if testable_changes(standby) or standby in may_have_unreported_change]
     return (*restarted_twice, leader, *standbys)
 
 
@@ -352,7 +356,9 @@ def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
     if not schedules:
         return ()
     earliest = min(schedules.values(), key=due_at)
-    turns = [member.name for member in restart_order(cluster, participants(cluster, earliest))]
+    members = participants(cluster, earliest)
+    only_if_pending = all(schedules[member.name].restart_pending for member in members)
+    turns = [member.name for member in restart_order(cluster, members, only_if_pending=only_if_pending)]
     # A standby that restarts before and after the leader is in `turns` twice. `remove` drops the first occurrence.
     for name, restart in schedules.items():
         if restart.second_turn and turns.count(name) > 1:

@@ -29,7 +29,7 @@ def test_restart_takes_standbys_first_and_the_leader_last(prod: FakeCluster) -> 
     assert result.stdout == "".join(f"The server on {name} was restarted.\n" for name in order)
 
 
-def test_restart_takes_the_leader_first_where_a_shared_setting_shrinks(prod: FakeCluster) -> None:
+def test_restart_takes_the_standbys_before_and_after_a_leader_whose_shared_setting_shrinks(prod: FakeCluster) -> None:
     order = record_order(prod)
     prod.member(
         "a",
@@ -38,7 +38,8 @@ def test_restart_takes_the_leader_first_where_a_shared_setting_shrinks(prod: Fak
         pending_restart_reason={"max_connections": {"old_value": "200", "new_value": "100"}},
     )
     assert prod.run("restart", "--force").exit_code == 0
-    assert order == ["a", "b", "c"]
+    assert order == ["b", "c", "a", "b", "c"]
+    assert [body for _, _, body in prod.agent("b").changes()] == [{}, {"restart_pending": True}]
 
 
 def test_restart_goes_on_past_a_member_that_is_away(prod: FakeCluster) -> None:

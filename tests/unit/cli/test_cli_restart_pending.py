@@ -114,6 +114,17 @@ def test_one_run_brings_every_limit_to_every_server(prod, while_waiting, more, t
     assert not any(prod.get(f"members/{name}")["pending_restart"] for name in "abc")
 
 
+def test_a_standby_that_is_new_enough_is_left_out_before_and_after_a_leader_that_lowers_a_limit(prod):
+    for name in "abc":
+        pend(prod, name, lowered())
+    prod.agent("a").answers["POST", "/restart"] = prod.agent("c").answers["POST", "/restart"] = DONE
+    prod.agent("b").answers["POST", "/restart"] = (503, "restart conditions are not satisfied")
+    assert prod.run("restart", "--pg-version", "99.1", "--force").exit_code == 0
+    if_older = {"postgres_version": "99.1"}
+    assert [body for _, _, body in prod.agent("b").changes()] == [if_older, if_older]
+    assert [body for _, _, body in prod.agent("c").changes()] == [if_older, {"restart_pending": True}]
+
+
 def test_the_dry_run_has_the_standbys_follow_a_leader_that_lowers_a_limit(prod):
     for name in "abc":
         pend(prod, name, lowered() if name == "a" else lowered(waits=True))

@@ -134,7 +134,7 @@ class FleetRestart:
         steps = []
         titles = []
         for cluster in self._due_clusters:
-            turns = restarts.restart_order(cluster, self._pending_members(cluster))
+            turns = restarts.restart_order(cluster, self._pending_members(cluster), only_if_pending=True)
             names = ", ".join(
                 f"{member.name} (the leader)" if member == cluster.leader_member else member.name for member in turns
             )

@@ -45,9 +45,8 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         raise UsageError("a restart cannot be scheduled in maintenance mode", hint="Use `pgctl resume` first.")
     # For a scheduled restart, the agent itself checks at that time whether a restart is pending.
     ignores_pending = not options.pending or options.scheduled_at is not None
-    ordered = restarts.restart_order(
-        cluster, [member for member in members if ignores_pending or restarts.is_due(cluster, member)]
-    )
+    due = [member for member in members if ignores_pending or restarts.is_due(cluster, member)]
+    ordered = restarts.restart_order(cluster, due, only_if_pending=options.pending)
     if options.scheduled_at is not None:  # a member can have only one scheduled restart
         ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
@@ -107,7 +106,8 @@ class RollingRestart:
         member, *later_members = sorted(remaining, key=lambda candidate: self._has_become_leader(seen, candidate))
         later_names = [candidate.name for candidate in later_members]
         options = self.options
-        if any(turn.result.member == member.name for turn in turns):  # a second turn is only for what is still pending
+        was_restarted = any(turn.result.member == member.name and turn.result.outcome is Outcome.DONE for turn in turns)
+        if was_restarted:  # a second restart is only for what is still pending
             options = replace(options, pending=True, version=None)
         name = member.name
         if self._has_become_leader(seen, member) and not self._may_still_restart_leader(turns):
