@@ -309,7 +309,10 @@ def warnings_of_resume(cluster: Cluster, answer: PeerStatus | None = None) -> tu
         reasons = "; ".join(f"{member} {blocker.text}" for member, blocker in outcome.blockers.items() if blocker)
         return (f"{missing} no failover follows: {reasons or 'there is no other member'}. `pgctl status` says more",)
     if cluster.synchronous:
-        return ()
+        return (
+            f"{without_fence}. If its server still runs, it cannot commit after a failover, but its clients read outdated "
+            "rows. Start its agent, or make sure that the server is stopped",
+        )
     deadline = show_duration(max(cluster.settings.primary_start_timeout, cluster.settings.ttl))
     return (
         f"{without_fence}. No failover follows while its server answers as a primary. If it does not answer, "

@@ -31,8 +31,8 @@ def test_resume_does_not_trust_the_keys_of_a_leader_that_is_silent() -> None:
 
 
 def test_resume_says_what_follows_the_loss_of_the_leader() -> None:
-    assert after_loss_in_a_pause(synchronous=True) == ""
+    assert "its clients read outdated rows" in after_loss_in_a_pause(synchronous=True)
     assert "a standby takes over within 60 s" in after_loss_in_a_pause()
     assert "no failover follows: b has the tag nofailover" in after_loss_in_a_pause(tags=Tags(nofailover=True))
-    assert after_loss_in_a_pause(synchronous=True, name="c", state=State.STOPPED) == ""
+    assert "no failover follows" not in after_loss_in_a_pause(synchronous=True, name="c", state=State.STOPPED)
     assert "no failover follows: c is not synchronous" in after_loss_in_a_pause(synchronous=True, name="c")
