@@ -4,7 +4,6 @@ A file is replaced by rename after fsync, so that a reader finds the old text or
 """
 
 import errno
-import glob
 import os
 import shutil
 import stat
@@ -12,6 +11,7 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 from pgctl.model.server.server_state import DiskSpace
@@ -177,9 +177,18 @@ def dated_suffix(name: str, now: Wall) -> str:
 
 
 def sibling_directories(data_dir: Path, pattern: str) -> list[Path]:
-    """Returns the directories `<data_dir>.<pattern>`, sorted by name."""
+    """Returns the directories `<data_dir>.<pattern>`, sorted by name.
+
+    Each reading of a stopped server asks for them, while writes may wait. With many other files a glob is slower.
+    """
     real_dir = data_dir.resolve()
-    return sorted(path for path in real_dir.parent.glob(f"{glob.escape(real_dir.name)}.{pattern}") if path.is_dir())
+    prefix = f"{real_dir.name}."
+    try:
+        names = [name for name in os.listdir(real_dir.parent) if name.startswith(prefix)]
+    except OSError:
+        return []
+    paths = (real_dir.parent / name for name in sorted(names) if fnmatchcase(name.removeprefix(prefix), pattern))
+    return [path for path in paths if path.is_dir()]
 
 
 def major_version(data_dir: Path) -> str | None:

@@ -7,6 +7,7 @@ process exits. Source: proc(5), pidfd_open(2).
 import os
 import select
 import signal
+from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -71,6 +72,18 @@ def all_living() -> Iterator[Process]:
 def children(pid: int) -> list[int]:
     """Returns the processes whose parent is `pid`."""
     return [process.pid for process in all_living() if process.parent == pid]
+
+
+def children_by_age(pid: int) -> Iterator[int]:
+    """Yields the children of `pid` as they are found, so that a search for an early one need not read all processes.
+
+    The kernel assigns pids in a circle, so the oldest usually come first. Raises OSError.
+    """
+    pids = sorted(int(entry) for entry in os.listdir("/proc") if entry.isdigit())
+    after_parent = bisect_right(pids, pid)
+    for candidate in (*pids[after_parent:], *pids[:after_parent]):
+        if (process := _read_process(candidate)) is not None and process.parent == pid:
+            yield candidate
 
 
 def is_runnable(pid: int) -> bool:

@@ -217,7 +217,7 @@ class Probe:
             timeline=control.last_timeline if is_down and control else None,
             wal_end=wal_end,
             next_record_end=waldump.next_record_end(self._instance, wal_end) if wal_end else None,
-            wal_written_at=segments.last_write(self._instance) if has_crashed else None,
+            wal_written_at=segments.last_write(self._instance, control.redo_wal_file) if control and has_crashed else None,
             checkpoint_timeline=control.checkpoint_timeline if is_down and control else None,
             redo_lsn=control.redo_lsn if control else None,
             can_rewind=self._can_rewind(logs_hint_bits),

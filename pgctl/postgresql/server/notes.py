@@ -102,7 +102,11 @@ class NotesReader:
 
 
 def _paths_to_watch(data_dir: Path) -> tuple[str, ...]:
-    """Returns the data directory's own files, and the directories whose timestamps show a new file, copy or tablespace."""
+    """Returns the files that notes come from, and the directories whose timestamps show a new file, copy or tablespace.
+
+    Other files are left out, because people and programs may have left thousands in the data directory.
+    """
     real_dir = Path(os.path.realpath(data_dir))
-    top_level_files = filter(os.path.isfile, real_dir.glob("*"))
-    return tuple(map(str, (real_dir, real_dir.parent, real_dir / "pg_tblspc", *top_level_files)))
+    names = ("postmaster.pid", "postmaster.opts", *(file.name for file in agent_files.OF_MEMBERSHIP))
+    present_files = filter(os.path.isfile, (real_dir / name for name in names if "/" not in name))
+    return tuple(map(str, (real_dir, real_dir.parent, real_dir / "pg_tblspc", *present_files)))

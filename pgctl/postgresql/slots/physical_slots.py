@@ -5,6 +5,7 @@ Logical ones are created and advanced by `slots.logical`, which can take long.
 
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 from pgctl.model.server.server_config import SlotPlan, Upstream, WantedSlot
@@ -29,6 +30,7 @@ _CREATE = (
     " WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)"
 )
 _ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
+_ADVANCE_ALL = "SELECT pg_replication_slot_advance(slot, lsn) FROM unnest(%s::name[], %s::pg_lsn[]) AS goals (slot, lsn)"
 _ALL_IN_USE = "53400"
 """The SQLSTATE with which the server says that max_replication_slots is reached."""
 _CREATE_ON_UPSTREAM_WITHIN = 1.0
@@ -54,14 +56,25 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
         *((f"resume {slot.name}", partial(_resume, instance, conn, slot, copy, deadline)) for slot, copy in plan.resume),
         *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
-    advances: list[Step] = [
-        (f"advance {name}", partial(conn.rows, _ADVANCE, [name, lsns.show(target_lsn)], deadline))
-        for name, target_lsn in plan.advance
-    ]
     failures = try_each(changes, log_level=logging.INFO)
-    failures += try_each(advances, log_level=logging.DEBUG)
+    failures += _advance(conn, plan, deadline)
     if failures:
         raise ServerError("some replication slots could not be changed", detail="; ".join(failures))
+
+
+def _advance(conn: Connection, plan: SlotPlan, deadline: Instant) -> list[str]:
+    """Advances the plan's slots, and returns a line for each failure.
+
+    A standby does that in every cycle, so one statement moves them all. Only if it fails does each slot get its own.
+    """
+    targets = {name: lsns.show(target_lsn) for name, target_lsn in plan.advance}
+    if len(targets) > 1:
+        with suppress(ServerError):
+            conn.rows(_ADVANCE_ALL, [list(targets), list(targets.values())], deadline)
+            log.debug("replication slots: advance %d of them", len(targets))
+            return []
+    steps = ((f"advance {name}", partial(conn.rows, _ADVANCE, [name, lsn], deadline)) for name, lsn in targets.items())
+    return try_each(steps, log_level=logging.DEBUG)
 
 
 def try_each(steps: Iterable[Step], log_level: int, stopped: run.Cancelled = run.never) -> list[str]:

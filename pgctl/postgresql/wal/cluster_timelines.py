@@ -45,7 +45,7 @@ def write_history_files(
     """
     if control is None:
         return
-    present = timeline_history.all_local(instance)
+    present = timeline_history.local_since(instance, control.last_timeline)  # earlier files stay as they are
     newest = max((*present, known.history.timeline if known else 0))
     end_matters = newest > control.last_timeline and not has_recovery_target
     end = end_of_wal(instance, control) if end_matters else _position_in_control_file(control)
@@ -60,9 +60,9 @@ def write_history_files(
 
 
 def may_await_later_timeline(instance: Instance, lsn: Lsn | None) -> bool:
-    """Returns whether pg_wal has a history file beyond the timeline at `lsn`. It runs no program. Raises ServerError."""
+    """Returns whether pg_wal has a history file beyond the timeline at `lsn`. It runs no program."""
     timeline = segments.timeline_at(instance, lsn) if lsn else None
-    return max(timeline_history.all_local(instance), default=1) > (timeline or 1)
+    return max(timeline_history.local_numbers(instance), default=1) > (timeline or 1)
 
 
 def history_for_promotion(
@@ -76,9 +76,8 @@ def history_for_promotion(
     def has_archived_beginning(history: TimelineHistory) -> bool:
         return is_archived(segments.name_of(history.timeline, history.switches[-1].lsn, control.wal_segment_size))
 
-    return history_files.for_promotion(
-        timeline_history.all_local(instance), end_of_wal(instance, control), has_archived_beginning
-    )
+    present = timeline_history.local_since(instance, control.last_timeline)
+    return history_files.for_promotion(present, end_of_wal(instance, control), has_archived_beginning)
 
 
 def _position_in_control_file(control: ControlData) -> WalEnd:
@@ -91,7 +90,7 @@ def end_of_wal(instance: Instance, control: ControlData) -> WalEnd:
     reached = _position_in_control_file(control)
     # A segment alone does not show that the data get onto its timeline. pg_rewind may have left it, or its stream may have
     # ended before the switch point.
-    later = [history for history in timeline_history.all_local(instance).values() if history.timeline > reached.timeline]
+    later = timeline_history.local_since(instance, reached.timeline + 1).values()
     beginnings = [
         WalEnd(history.timeline, history.switches[-1].lsn) for history in later if timelines.can_follow(history, *reached)
     ]

@@ -22,7 +22,7 @@ from pgctl.model.server import agent_files
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import archive, cluster_timelines
+from pgctl.postgresql.wal import archive, cluster_timelines, timeline_history
 from pgctl.postgresql.wal.timeline_history import PLACEHOLDER_TEXT
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -104,9 +104,10 @@ def write_files(instance: Instance, names: Iterable[str], to_archive: Iterable[s
 
 def remove_unneeded(instance: Instance) -> None:
     """Removes the placeholders that no later history file follows, as their timelines may be real."""
-    histories = sorted(instance.wal_dir.glob("????????.history"))
-    while histories and files.read_text(histories[-1]) == PLACEHOLDER_TEXT:
-        path = histories.pop()
+    for timeline in reversed(timeline_history.local_numbers(instance)):
+        path = timeline_history.local_path(instance, timeline)
+        if files.read_text(path) != PLACEHOLDER_TEXT:
+            return
         files.remove_if_there(path)
         for state in ("ready", "done"):
             files.remove_if_there(path.parent / "archive_status" / f"{path.name}.{state}")

@@ -49,14 +49,17 @@ def size(instance: Instance) -> int:
     return max(sizes)
 
 
-def last_write(instance: Instance) -> float | None:
+def last_write(instance: Instance, redo_segment: str = "") -> float | None:
     """Returns when the server last wrote to a segment, in seconds since 1970, or None if that is unknown.
 
     It is also None if pg_control is newer than every segment. The last write was then probably that of a start or of a
     checkpoint, which update pg_control afterwards, and is no sign that clients commit.
+
+    Segments before `redo_segment`, in which the last checkpoint began, are not looked at. A slot may keep thousands.
     """
     with suppress(OSError):
-        last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)
+        recent_names = (name for name in names(instance) if name >= redo_segment)
+        last = max(((instance.wal_dir / name).stat().st_mtime for name in recent_names), default=0.0)
         if last > (instance.data_dir / files.PG_CONTROL).stat().st_mtime:
             return last
     return None
@@ -94,10 +97,9 @@ def newest_timeline(instance: Instance) -> int | None:
 
 def end_of_files(instance: Instance, timeline: int, since: Lsn) -> Lsn:
     """Returns where the unbroken run of segments from `since` on ends, or `since` if its segment is missing."""
-    present = set(names(instance))
     segment_size = size(instance)
     end = since
-    while segment_size and name_of(timeline, end, segment_size) in present:
+    while segment_size and os.path.exists(instance.wal_dir / name_of(timeline, end, segment_size)):
         end = Lsn(end - end % segment_size + segment_size)
     return end
 

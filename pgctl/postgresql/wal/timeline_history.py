@@ -1,5 +1,7 @@
 """This module reads timeline histories: the local server's from its files, and another's over a replication connection."""
 
+import os
+import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,15 +18,26 @@ from pgctl.primitives.units import Instant
 
 PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 """The content of a history file that only reserves its number (`reserved_timelines`)."""
+_NAME = re.compile(r"[0-9A-F]{8}\.history")
 
 
 def local_path(instance: Instance, timeline: int) -> Path:
     return instance.wal_dir / f"{timeline:08X}.history"
 
 
-def all_local(instance: Instance) -> dict[int, TimelineHistory]:
-    """Reads all history files in pg_wal, and returns them by their timelines. Raises ServerError."""
-    numbers = (int(path.stem, 16) for path in instance.wal_dir.glob(f"{'[0-9A-F]' * 8}.history"))
+def local_numbers(instance: Instance) -> list[int]:
+    """Returns the timelines that have a history file in pg_wal, in ascending order. It reads none of the files."""
+    with suppress(OSError):
+        return sorted(int(name[:8], 16) for name in filter(_NAME.fullmatch, os.listdir(instance.wal_dir)))
+    return []
+
+
+def local_since(instance: Instance, first: int) -> dict[int, TimelineHistory]:
+    """Reads the history files from timeline `first` on, and returns them by their timelines. Raises ServerError.
+
+    Each file repeats all earlier ones, so reading them all would take time by the square of the cluster's age.
+    """
+    numbers = (number for number in local_numbers(instance) if number >= first)
     return {number: history for number in numbers if (history := local(instance, number)) is not None}
 
 

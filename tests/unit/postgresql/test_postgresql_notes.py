@@ -62,3 +62,13 @@ def test_a_change_that_no_timestamp_shows_is_found(cycles, monkeypatch):
     assert cycles.read().settings == {"ttl": 40}
     settings_copy.write(cycles.data_dir, {"ttl": 50})
     assert cycles.read(60).settings == {"ttl": 50}
+
+
+def test_other_files_in_the_data_directory_cost_a_cycle_nothing(cycles, monkeypatch):
+    for number in range(100):
+        (cycles.data_dir / f"report-{number}.csv").touch()
+    cycles.at_rest()
+    looked_at = []
+    monkeypatch.setattr(files, "stamp", looked_at.extend)
+    cycles.read()
+    assert 3 < len(looked_at) < 10
