@@ -6,7 +6,7 @@ compare-and-set: `expect` is the revision that the caller has read, and the writ
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, namespace
@@ -41,6 +41,16 @@ _RETRY_PAUSE = Seconds(0.05)
 T = TypeVar("T")
 
 
+class _ParsedConfig(NamedTuple):
+    """This is what follows from the text of `/config`, and from the values that the leader uses in place of invalid ones."""
+
+    source: tuple[str | None, Mapping[str, object]]
+    document: Mapping[str, object] | None
+    settings: Settings
+    substitutes: Mapping[str, object]
+    notes: tuple[str, ...]
+
+
 class ClusterStore:
     """One cluster in one DCS. If `/config` is unreadable, the last readable settings stay in effect.
 
@@ -56,6 +66,7 @@ class ClusterStore:
         self._has_own_settings = settings is not None
         self._last_parsed: tuple[object, Cluster] | None = None
         """The input and the result of the last parsing. The keys of an idle cluster do not change, so it is often reused."""
+        self._last_config: _ParsedConfig | None = None
         self.revision = Revision(0)
         """Where a watch may continue after the last reading."""
         self.renews_cheaply_after_read = store.renews_cheaply_after_read
@@ -88,17 +99,26 @@ class ClusterStore:
 
     def _parse(self, snapshot: Snapshot, *, event_history: bool) -> Cluster:
         """Returns the cluster in a snapshot. It remembers the settings for the next reading, and updates `notes`."""
-        text = _value(snapshot, keys.CONFIG)
-        config = None if text is None else cluster_documents.read_config(text)
-        self._settings, notes = settings_document.read(config, self._settings, _leaders_substitute_settings(snapshot))
-        if text is not None and config is None:
-            notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
-        self.notes = (*notes, *malformed_documents(snapshot))
-        cluster = build_cluster(self.scope, snapshot, self._settings, config, event_history=event_history)
-        if config is None and not self._has_own_settings and any(member.pause for member in cluster.members):
+        config = self._parse_config(snapshot)
+        self.notes = (*config.notes, *malformed_documents(snapshot))
+        cluster = build_cluster(self.scope, snapshot, config.settings, config.document, event_history=event_history)
+        if config.document is None and not self._has_own_settings and any(member.pause for member in cluster.members):
             # The DCS has lost the settings, and the agents follow their own copies.
             cluster = cluster._replace(settings=cluster.settings._replace(pause=True))
-        return cluster._replace(substitute_settings=settings_document.substitutes_in_effect(config or {}, self._settings))
+        return cluster._replace(substitute_settings=config.substitutes)
+
+    def _parse_config(self, snapshot: Snapshot) -> _ParsedConfig:
+        """Parses the settings, unless they are as in the last reading. Under load, other keys change in every cycle."""
+        text = _value(snapshot, keys.CONFIG)
+        leader_substitutes = _leaders_substitute_settings(snapshot)
+        if self._last_config is None or self._last_config.source != (text, leader_substitutes):
+            document = None if text is None else cluster_documents.read_config(text)
+            self._settings, notes = settings_document.read(document, self._settings, leader_substitutes)
+            if text is not None and document is None:
+                notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
+            substitutes = settings_document.substitutes_in_effect(document or {}, self._settings)
+            self._last_config = _ParsedConfig((text, leader_substitutes), document, self._settings, substitutes, notes)
+        return self._last_config
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
         """Returns the cluster with the DCS's alarms, or unchanged if the DCS does not answer.
@@ -413,7 +433,7 @@ def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] 
 
 def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
     """Returns one sentence for each key whose value is not the kind of document that belongs there. Pure."""
-    validators = {
+    validators: Mapping[str, Callable[[str], bool]] = {
         keys.STATUS: cluster_documents.is_status,
         keys.HISTORY: cluster_documents.is_history,
         keys.EVENTS: cluster_documents.is_object,

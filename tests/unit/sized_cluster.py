@@ -38,6 +38,7 @@ class Size:
     slots: int = 0
     changes: int = 10
     settings: int = 1
+    synchronous: bool = False
 
 
 def name_of(place: int) -> str:
@@ -66,7 +67,7 @@ def stored(size: Size) -> dict[str, str]:
     """Every document but the leader key."""
     slots = {f"s{number:04}": {"type": "physical"} for number in range(size.slots)}
     parameters = {f"app.setting_{number:04}": "x" * 80 for number in range(size.settings * 10)}
-    config = {"ttl": 30, "slots": slots, "postgresql": {"parameters": parameters}}
+    config = {"ttl": 30, "synchronous_mode": size.synchronous, "slots": slots, "postgresql": {"parameters": parameters}}
     at = [f"20{10 + number // 10000}-01-01T{number // 3600 % 24:02}:{number // 60 % 60:02}:{number % 60:02}+00:00"
           for number in range(size.changes)]  # fmt: skip
     lines = tuple(HistoryLine(number + 1, Lsn(END + number), "no reason", each, "a", 5) for number, each in enumerate(at))
@@ -113,16 +114,22 @@ class SizedServer(FakeServer):
         return state if leads else replace(state, receive_lsn=self.at, replay_lsn=self.at, replication_state="streaming")
 
 
-def cycle(size: Size, phase: Phase) -> Work:
-    """One cycle of an agent in a cluster where every member and every slot has moved since the last one."""
-    server = SizedServer(phase, size.slots, size.changes + 1)
-    agent = LoopingAgent(FakeClock(), server)
+def agent_of(size: Size, phase: Phase) -> LoopingAgent:
+    """The agent of the first member, before its first cycle."""
+    agent = LoopingAgent(FakeClock(), SizedServer(phase, size.slots, size.changes + 1))
     for key, text in stored(size).items():
         agent.write(key, text)
     if phase is Phase.PRIMARY:
         agent.lead()
     else:
         agent.write("leader", name_of(1))
+    return agent
+
+
+def cycle(size: Size, phase: Phase) -> Work:
+    """One cycle of an agent in a cluster where every member and every slot has moved since the last one."""
+    agent = agent_of(size, phase)
+    server = agent.server
 
     def move() -> None:
         slots = server.move()

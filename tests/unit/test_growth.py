@@ -1,5 +1,6 @@
 """What one more member or slot costs, in calls of functions: a count is the same on every machine, and a time is not."""
 
+import itertools
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -8,7 +9,10 @@ from typing import Any
 import pytest
 
 from pgctl.model.server.server_state import Phase
-from tests.unit.sized_cluster import Size, command, cycle
+from tests.unit.sized_cluster import END, SOON, Size, agent_of, command, cycle, member
+
+NEW_POSITIONS = itertools.count(2 * END)
+"""A member's key with one of these is in no cache of an earlier test."""
 
 
 def calls(run: Callable[[], object]) -> int:
@@ -39,6 +43,19 @@ def cycle_calls(size: Size, phase: Phase) -> int:
 def test_a_slot_costs_a_cycle_the_same_however_many_members_and_slots_there_are(phase: Phase, members: int) -> None:
     few, many = (cycle_calls(Size(members=members, slots=slots), phase) for slots in (20, 220))
     assert (many - few) / 200 < 80
+
+
+def reading_calls(size: Size) -> int:
+    """Of a reading of the DCS in which one member has moved. A cycle does that in another thread, which is not counted."""
+    agent = agent_of(size, Phase.STANDBY)
+    agent.store.read(budget=SOON)
+    agent.write("members/m01", member(1, next(NEW_POSITIONS)))
+    return calls(lambda: agent.store.read(budget=SOON))
+
+
+@pytest.mark.parametrize("size", [Size(changes=1000), Size(slots=1000), Size(settings=100)])
+def test_a_reading_parses_no_long_document_again_because_a_member_has_moved(size: Size) -> None:
+    assert reading_calls(size) < reading_calls(Size()) + 100
 
 
 def test_the_list_of_members_reads_no_journal(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ in `member_document`, and are exported here too.
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 
 from pgctl.model.documents.member_document import read_member as read_member
 from pgctl.model.documents.member_document import write_member as write_member
@@ -131,6 +132,7 @@ def write_sync(sync: SyncState) -> str:
     return json_values.dump({"leader": sync.leader, "sync_standby": standbys, "quorum": sync.quorum})
 
 
+@lru_cache(maxsize=1)  # every cycle reads it, and it grows with each promotion
 def read_history(text: str) -> History:
     """Reads `/history`, and drops unusable lines.
 
@@ -282,11 +284,13 @@ def write_failsafe(failsafe: Mapping[str, str]) -> str:
 # --- checks of a document's form, for warnings ---
 
 
+@lru_cache(maxsize=64)  # every cycle asks for each key, also for the long ones that seldom change
 def is_object(text: str) -> bool:
     """Returns whether the text is a JSON object. An empty text and null stand for an absent one, and are valid too."""
     return text in ("", "null") or json_values.mapping(json_values.load(text)) is not None
 
 
+@lru_cache(maxsize=1)
 def is_history(text: str) -> bool:
     return isinstance(json_values.load(text), list)
 

@@ -28,7 +28,7 @@ _PGCTL_KEY = "pgctl"
 """The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
 
 
-@lru_cache(maxsize=32)  # every cycle reads all members, and most of them are as before
+@lru_cache(maxsize=128)  # every cycle reads all members, and most of them are as before
 def read_member(name: str, text: str) -> Member:
     """Reads `members/<name>`. An unusable text gives a member that has only its name."""
     if text.startswith("postgres"):  # a connection URL instead of JSON
