@@ -14,16 +14,16 @@ import click
 
 from bench import lab
 from bench.peer import install, machine, table
-from bench.peer.cluster import Cluster
+from bench.peer.cluster import RELEASE, Cluster
 from bench.peer.column import Column, say
 from bench.peer.rows import BUSY, IDLE, IDLE_SHARES, LABELS, ROWS, SWITCHOVER, THIRD_MEMBER, THIRD_MEMBER_TARGET
 from tests.chaos import busy, hosts
 from tests.chaos.busy import Size
 from tests.e2e import cluster as clusters
-from tests.e2e import patroni_peer
+from tests.e2e import last_release, patroni_peer
 from tests.e2e.patroni_peer import PATRONI, PGCTL
 
-_TOOLS = {PGCTL: "pgctl", PATRONI: "Patroni"}
+_TOOLS = {PGCTL: "pgctl", PATRONI: "Patroni", RELEASE: last_release.COMMIT}
 _POSITIVE = click.FloatRange(0, min_open=True)
 _GIB_AT_FULL_SIZE = 16
 """Three hosts have their data, WAL and buffers in memory, and one of them may have a clone too."""
@@ -42,6 +42,8 @@ def _schedule(rows: Sequence[str], load: str, count: int) -> list[str]:
 def _check_machine(tools: Sequence[str], gib: float) -> None:
     if reason := clusters.why_not("etcd3") or (PATRONI in tools and patroni_peer.why_not()):
         sys.exit(f"not measured: {reason}")
+    if RELEASE in tools and last_release.programs() is None:
+        sys.exit("not measured: the last release is not installed. Run scripts/develop/last-release.sh.")
     if machine.read_memory("MemAvailable") < gib:
         sys.exit(
             f"not measured: the busy cluster needs {gib:.0f} GiB of free memory. Choose a smaller --scale, or --load idle."
@@ -62,11 +64,11 @@ def _new_cluster(tool: str, size: Size | None, data: Path, logs: Path, patience:
         yield cluster
 
 
-def _print_ratios(own: Column, patronis: Column) -> None:
+def _print_ratios(own: Column, other: Column, tool: str) -> None:
     """Compares the idle costs before they are rounded for the table."""
     for label in IDLE_SHARES:
-        if (ratio := table.ratio(own.cells[label], patronis.cells[label])) is not None:
-            print(f"{label}: {ratio:.1f} times Patroni's", flush=True)
+        if (ratio := table.ratio(own.cells[label], other.cells[label])) is not None:
+            print(f"{label}: {ratio:.2f} times {_TOOLS[tool]}'s", flush=True)
 
 
 def _print_cost_of_third_member(column: Column) -> None:
@@ -77,7 +79,14 @@ def _print_cost_of_third_member(column: Column) -> None:
 
 @click.command(epilog=f"The rows are: {', '.join(ROWS)}.")
 @click.argument("rows", nargs=-1, type=click.Choice(list(ROWS)), metavar="[ROW]...")
-@click.option("--tool", "tools", multiple=True, type=click.Choice(list(_TOOLS)), default=list(_TOOLS), help="Only this one.")
+@click.option(
+    "--tool",
+    "tools",
+    multiple=True,
+    type=click.Choice(list(_TOOLS)),
+    default=[PGCTL, PATRONI],
+    help="Only this one; `release` is the last release of pgctl.",
+)
 @click.option("--load", "loads", multiple=True, type=click.Choice([IDLE, BUSY]), default=[IDLE, BUSY], help="Only this one.")
 @click.option(
     "--scale", type=click.FloatRange(0.001, 1.5), default=1.0, show_default=True, help="The size of the busy cluster."
@@ -125,8 +134,8 @@ def main(
         print(f"\n{table.markdown(LABELS, {each.title: each.cells for each in columns.values()})}\n", flush=True)
         if (IDLE, PGCTL) in columns:
             _print_cost_of_third_member(columns[IDLE, PGCTL])
-        if (IDLE, PGCTL) in columns and (IDLE, PATRONI) in columns:
-            _print_ratios(columns[IDLE, PGCTL], columns[IDLE, PATRONI])
+            for tool in (tool for tool in tools if tool != PGCTL):
+                _print_ratios(columns[IDLE, PGCTL], columns[IDLE, tool], tool)
     sys.exit(int(any(each.has_failed for each in columns.values())))
 
 

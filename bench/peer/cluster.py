@@ -19,9 +19,11 @@ from tests.chaos import busy, hosts
 from tests.chaos.busy import Size
 from tests.chaos.hosts import Host
 from tests.chaos.slow_disk import UNLIMITED, SlowDisk
-from tests.e2e import patroni_peer
-from tests.e2e.patroni_peer import PGCTL
+from tests.e2e import last_release, patroni_peer
+from tests.e2e.patroni_peer import PATRONI
 
+RELEASE = "release"
+"""The tool that is the last release of pgctl."""
 _BOOT = """
 etcd --config-file {etcd} >>{etcd_log} 2>&1 &
 until [ -e {joined} ]; do sleep 0.1; done
@@ -44,6 +46,14 @@ def within(seconds: float, reached: Callable[[], object], pause: float = 0.2) ->
         time.sleep(pause)
 
 
+def _agent_command(tool: str) -> tuple[str, ...]:
+    if tool == PATRONI:
+        return (patroni_peer.program(),)
+    python = f"{last_release.programs()}/python" if tool == RELEASE else sys.executable
+    ignores_checkout = ("-P",) if tool == RELEASE else ()
+    return (python, *ignores_checkout, "-m", "pgctl.agent.main")
+
+
 class Cluster:
     """Without a `size` it is idle. No wait lasts longer than `patience` seconds."""
 
@@ -60,7 +70,7 @@ class Cluster:
         self._sessions: dict[str, Connection] = {}
         # The pid in a stale postmaster.pid must not belong to another process, as it often would on so empty a host.
         self._pid_ranges = itertools.cycle(range(1000, 30000, 3000))
-        self._agent = (sys.executable, "-m", "pgctl.agent.main") if tool == PGCTL else (patroni_peer.program(),)
+        self._agent = _agent_command(tool)
 
     @contextmanager
     def running(self, data: Path) -> Iterator[Self]:
@@ -136,7 +146,7 @@ class Cluster:
 
     def command(self, *words: str) -> Sequence[str]:
         """Returns a call of the tool's own command line."""
-        program = Path(self._agent[0]).with_name("pgctl" if self.tool == PGCTL else "patronictl")
+        program = Path(self._agent[0]).with_name("patronictl" if self.tool == PATRONI else "pgctl")
         return hosts.as_user(str(program), "-c", install.layout_of(self.hosts[install.FIRST].disk).configuration, *words)
 
     def request(self, *words: str) -> None:

@@ -35,7 +35,7 @@ def memory(cluster: Cluster) -> Iterator[Figure]:
 
 
 def processor_time(cluster: Cluster) -> Iterator[Figure]:
-    """Yields the share of a core that an agent takes with its fence, and then that of its PostgreSQL."""
+    """Yields the share of a core that an agent takes with its fence, then that of its PostgreSQL and etcd, and the sum."""
     time.sleep(_SETTLING)
     before = _milliseconds_so_far(cluster)
     time.sleep(_WATCHED)
@@ -44,12 +44,18 @@ def processor_time(cluster: Cluster) -> Iterator[Figure]:
         yield Figure(100 * seconds / _WATCHED / len(cluster.names), "%")
 
 
-def _milliseconds_so_far(cluster: Cluster) -> tuple[float, float]:
-    """Returns the processor time of all agents and fences, and that of all servers."""
+def _milliseconds_so_far(cluster: Cluster) -> tuple[float, ...]:
+    """Returns the processor time of all agents and fences, that of all servers, that of etcd, and their sum."""
     agents = _processes(cluster)
     of_agents = sum(footprint.processor_time(pid) + footprint.time_of_ended_children(pid) for pid in agents)
     postmasters = (cluster.hosts[name].processes(f"-D {cluster.data_dir(name)}")[0] for name in cluster.names)
-    return of_agents, sum(map(footprint.time_with_children, postmasters))
+    of_servers = sum(map(footprint.time_with_children, postmasters))
+    of_etcd = _milliseconds_of_etcd(cluster)
+    return of_agents, of_servers, of_etcd, of_agents + of_servers + of_etcd
+
+
+def _milliseconds_of_etcd(cluster: Cluster) -> float:
+    return sum(footprint.processor_time(host.processes("etcd --config-file")[0]) for host in cluster.hosts.values())
 
 
 def command(word: str, cluster: Cluster) -> Iterator[Figure]:

@@ -15,7 +15,12 @@ SWITCHOVER = "switchover: write downtime"
 THIRD_MEMBER = "switchover while a third member's REST port is blocked: write downtime"
 THIRD_MEMBER_TARGET = 1.5
 """That downtime may be so many times the one of a sound cluster in the same run."""
-IDLE_SHARES = ("processor time of an agent, with its fence", "processor time of its PostgreSQL")
+IDLE_SHARES = (
+    "processor time of an agent, with its fence",
+    "processor time of its PostgreSQL",
+    "processor time of its etcd",
+    "processor time of all three",
+)
 
 
 class Row(NamedTuple):
