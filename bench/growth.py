@@ -3,6 +3,10 @@
 Everything is pgctl's own code over documents in a store; the server is a stand-in that tells of as many slots as asked for.
 Each line has the cost with the smallest input, and how many times as much the larger ones take. It is marked where the cost
 grew faster than the input; and for a command that is not about that input, where it adds a fifth to what any command takes.
+
+With --servers it measures real clusters instead, each of which is large in one way: the write downtime of a switchover, a
+restart and a failover, and the processor time of a cycle, of an agent's start and of commands. Inputs that are joined by +
+are large in the same cluster.
 """
 
 import argparse
@@ -21,7 +25,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from bench import growth_on_servers
+from bench.large_cluster import Counts
 from pgctl.model.server.server_state import Phase
+from tests.e2e import cluster as clusters
 from tests.unit.sized_cluster import Size, Work, command, cycle
 
 COMMANDS = ("list", "topology", "history", "show-config")
@@ -115,10 +122,19 @@ def main() -> None:
     """Measures and prints."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=5, help="how often each is measured (%(default)s)")
+    parser.add_argument(
+        "--servers", action="store_true", help=f"on real servers, with the inputs {', '.join(Counts._fields)}"
+    )
     parser.add_argument("inputs", nargs="*", metavar="INPUT", help=f"only these: {', '.join(INPUTS)}")
     options = parser.parse_args()
-    if unknown := set(options.inputs) - set(INPUTS):
+    groups = [group.split("+") if options.servers else [group] for group in options.inputs]
+    if unknown := {name for group in groups for name in group} - set(Counts._fields if options.servers else INPUTS):
         parser.error(f"there is no input {', '.join(sorted(unknown))}")
+    if options.servers:
+        if reason := clusters.why_not("etcd3"):
+            sys.exit(f"not measured: {reason}")
+        growth_on_servers.report(groups or [[name] for name in Counts._fields], options.count)
+        return
     with tempfile.TemporaryDirectory(prefix="pgctl-bench-") as directory:
         for name in COMMANDS:
             command(Size(), name, Path(directory)).run()  # loads the modules, for all that follows

@@ -59,10 +59,15 @@ def outage(cluster: Cluster, action: Callable[[], object], *, settle: float = 0.
 
     The cluster is whole again when this returns.
     """
+    writer = writing_through(cluster, action, settle=settle)
+    return writer.gap(), len(writer.lost())
+
+
+def writing_through(cluster: Cluster, action: Callable[[], object], *, settle: float = 0.5) -> Writer:
+    """Returns a client that has written from before `action` until the cluster was whole again."""
     with Writer(cluster) as writer:
         time.sleep(settle)
-        since = time.monotonic()
         action()
         writer.wait_more(50, 180)
-        cluster.heal()
-    return writer.gap(since - settle), len(writer.lost())
+        cluster.heal(180)
+    return writer
