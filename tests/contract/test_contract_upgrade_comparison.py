@@ -144,10 +144,10 @@ class Pair(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def started() -> Iterator[tuple[ExitStack, list[Pair]]]:
-    """The servers are made once, by the first test."""
+def started() -> Iterator[tuple[ExitStack, dict[Path, Pair]]]:
+    """The servers are made once for each version of PostgreSQL, by the first test that needs it."""
     with ExitStack() as stack:
-        yield stack, []
+        yield stack, {}
 
 
 @pytest.fixture
@@ -159,11 +159,11 @@ def pair(
     monkeypatch.setattr(difference_watch, "_MIN_PAUSE", 0.0)
     monkeypatch.setattr(difference_watch, "_REPEAT_FACTOR", 0)
     stack, made = started
-    if not made:
+    if pg_bindir not in made:
         place = tmp_path_factory.mktemp("comparison")
-        made.append(Pair(*(stack.enter_context(member(place, name, pg_bindir)) for name in ("alpha", "beta"))))
-        made[0].serving.bootstrap(postgresql=LOGICAL)
-        alpha, beta = made[0]
+        alpha, beta = (stack.enter_context(member(place, name, pg_bindir)) for name in ("alpha", "beta"))
+        made[pg_bindir] = Pair(alpha, beta)
+        alpha.bootstrap(postgresql=LOGICAL)
         alpha.sql("CREATE DATABASE model")
         with closing(psycopg2.connect(dsn(alpha, "model"))) as session, session, session.cursor() as cursor:
             cursor.execute(SCHEMA)
@@ -176,7 +176,7 @@ def pair(
         beta.server.start(beta.primary_conf(postgresql=LOGICAL), deadline=soon())
         beta.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 20")
         beta.server.reload()
-    (pair,) = made
+    pair = made[pg_bindir]
     for server in pair:
         server.sql("CREATE DATABASE shop TEMPLATE model")
     serving, following = map(open_on, pair)
