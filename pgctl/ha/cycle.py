@@ -41,6 +41,7 @@ from pgctl.ha.types.effects import (
     RunCallback,
     TryWrite,
     Unreadable,
+    WriteConf,
     WriteConfig,
     WriteSync,
 )
@@ -203,14 +204,18 @@ def _memory_after_failure(view: View, decision: Decision, failed_index: int, ans
     notified = planned.of(Notified) if callback_started else before.of(Notified)
     memory = before.put(topology, planned.of(OwnSyncWrites), notified)
 
-    asked_for_lock = isinstance(decision.effects[failed_index], HoldLease | ReclaimLease)
+    failed = decision.effects[failed_index]
+    asked_for_lock = isinstance(failed, HoldLease | ReclaimLease)
     if asked_for_lock and answer.outcome is EffectOutcome.REJECTED:
         memory = memory.put(LockRefusals(before.of(LockRefusals).times + 1, answer.reason))
     if answer.outcome is EffectOutcome.UNKNOWN:
         memory = memory.put(before.of(Writes)._replace(has_failed=True))
-        if isinstance(failed := decision.effects[failed_index], WriteConfig) and answer.may_arrive_later:
+        if isinstance(failed, WriteConfig) and answer.may_arrive_later:
             memory = memory.put(UnansweredWrite(failed.revision))
-    if isinstance(decision.effects[failed_index], ResumeLease):
+    if isinstance(failed, ResumeLease):
         memory = memory.put(RefusedRound(view.now, answer.reason))
-    # The next cycle writes the server's configuration and sets the fence again.
-    return memory._replace(conf=None, fence_armed=None)
+    # A configuration that was written stays known. Otherwise a leader whose DCS accepts no writes could never finish a
+    # change of synchronous_standby_names. The next cycle sets the fence again.
+    written = (effect.conf for effect in reversed(decision.effects[:failed_index]) if isinstance(effect, WriteConf))
+    conf = None if isinstance(failed, WriteConf) else next(written, before.conf)
+    return memory._replace(conf=conf, fence_armed=None)

@@ -25,6 +25,11 @@ def test_a_sample_keeps_the_invariants(variant):
     assert [line for each in sample for line in sweep.surprises(each, sweep.play(each)[1])] == []
 
 
+def test_a_change_of_names_is_finished_although_the_dcs_accepts_no_more_writes():
+    histories = sweep.histories(["failover/strict/WriteConf/read-only-dcs"])
+    assert histories and [line for each in histories for line in sweep.surprises(each, sweep.play(each)[1])] == []
+
+
 def test_a_known_history_may_fail_and_must(monkeypatch):
     known, other = sweep.histories(["switchover/on"])[:2]
     violation = Finding("one writable server", Result.NO)
