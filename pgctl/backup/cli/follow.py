@@ -114,8 +114,9 @@ def read_progress(
     if status.state == State.RESTORED:
         return Outcome.DONE, f"has the data of {times.to_exact_text(to)}"
     # The member is between two jobs, or its server is still starting or replaying WAL.
-    failure = explanation.last_failure
-    return (Outcome.FAILED, failure) if failure else (Outcome.STARTED, status.state)
+    if failure := explanation.last_failure:
+        return Outcome.FAILED, failure
+    return jobs.judge_by_state(status)
 
 
 def read_progress_of_leader(recovery: Recovery, status: PeerStatus, explanation: Explanation) -> JobState:

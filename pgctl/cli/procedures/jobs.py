@@ -12,7 +12,7 @@ from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.member_operations import LONGEST, MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Phases, Runner
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import DOWN_STATES, Member, State
 from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import JobProgress
@@ -47,6 +47,12 @@ def follow(context: CommandContext, cluster: Cluster, members: Sequence[Member],
             if result.outcome is not Outcome.UNKNOWN:
                 context.outbox.observe(result.outcome, result.text, result.member)
     return results
+
+
+def judge_by_state(status: PeerStatus) -> JobState:
+    """Returns the state of the work on a member that reports no job. A server that rests is no sign of work."""
+    is_at_rest = status.state in (*DOWN_STATES, State.RESTORED)
+    return Outcome.UNKNOWN if is_at_rest else Outcome.STARTED, status.state
 
 
 def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, MemberResult]:

@@ -281,6 +281,8 @@ def test_progress_of_a_copy() -> None:
         (before, {"last_failure": "the source cannot be cloned from now"}, Outcome.FAILED),
         (before, {"job": {"name": "clone", "ended": False}}, Outcome.STARTED),
         (status(state="creating replica"), {}, Outcome.STARTED),
+        (status(state="restored"), {}, Outcome.UNKNOWN),
+        (status(state="stopped"), {}, Outcome.UNKNOWN),
         (status(state="stopped"), {"last_failure": "no space left"}, Outcome.FAILED),
         (status(state="running", postmaster_start_time="2"), {"job": {"name": "clone", "ended": True}}, Outcome.DONE),
     ]

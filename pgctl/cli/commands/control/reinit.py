@@ -337,11 +337,11 @@ def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str
         return Outcome.FAILED, f"its server {state_phrase(status.state)}"
     if status.patroni and status.state == State.STARTING:  # Patroni also reports this while it retries a failing start
         return Outcome.UNKNOWN, status.state
-    if status.state != "running":
+    if status.state != State.RUNNING:
         # While a clone is being made, the last failure is that of an earlier attempt.
-        if failure and status.state != "creating replica":
+        if failure and status.state != State.CREATING_REPLICA:
             return Outcome.FAILED, failure
-        return Outcome.STARTED, status.state
+        return jobs.judge_by_state(status)
     # The server runs. Only one that was started after the request can run on the new clone.
     if may_be_cloned and status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return Outcome.DONE, "is reinitialized"
