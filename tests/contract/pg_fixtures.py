@@ -34,6 +34,7 @@ from pgctl.postgresql.sql.connection import Row
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade.agent import on_server
 from tests.contract.services import PATIENCE, free_ports, wait_for
 
 CLOCK = SystemClock()
@@ -194,11 +195,8 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
         local={"parameters": {"unix_socket_directories": str(sockets), "fsync": "off"}},
     )
     written = replace(written, **section)
-    environment = {"PATH": os.environ.get("PATH", "/usr/bin:/bin"), "PATRONI_SECRET": "x"}
     progress: list[str] = []
-    server = TriedServer(written, "test", CLOCK, name=name, environment=environment, probes=FEATURES.probes).for_job(
-        progress.append, bool
-    )
+    server = _server(name, written).for_job(progress.append, bool)
     try:
         yield Member(name, written, server, progress)
     finally:
@@ -206,6 +204,19 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
             server.stop(StopMode.IMMEDIATE, deadline=soon(10))
         server.kill()
         server.close()
+
+
+def _server(name: str, section: PostgresSection) -> TriedServer:
+    environment = {"PATH": os.environ.get("PATH", "/usr/bin:/bin"), "PATRONI_SECRET": "x"}
+    return TriedServer(section, "test", CLOCK, name=name, environment=environment, probes=FEATURES.probes)
+
+
+def upgrade_as_agent(name: str, section: PostgresSection) -> None:
+    """Upgrades a member's prepared data, in a process that a test can kill."""
+    os.setsid()
+    server = _server(name, section)
+    server.configured(ServerConfig(standby=False, postgresql=DYNAMIC))
+    on_server.data_upgrade(server).upgrade(0, soon(240))
 
 
 def stop_fast(one: Member) -> None:

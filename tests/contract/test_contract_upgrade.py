@@ -1,9 +1,9 @@
 """The data of a real server become those of a later version, and are all of one version after a crash at any instant."""
 
+import multiprocessing
 import os
 import re
 import shutil
-import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, nullcontext
@@ -19,7 +19,7 @@ from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.postgresql import column_marks, directories
 from tests.contract.full_disk import fill
 from tests.contract.logical_servers import LOGICAL, dsn, open_on
-from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast
+from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast, upgrade_as_agent
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -241,18 +241,13 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     work = directories.work_dir(Path(old.section.data_dir))
-    child = os.fork()
-    if child == 0:
-        os.setsid()
-        try:
-            on_server.data_upgrade(old.server).upgrade(0, soon(240))
-        finally:
-            os._exit(0)
+    agent = multiprocessing.get_context("spawn").Process(target=upgrade_as_agent, args=(old.name, old.section))
+    agent.start()
     until = soon(60)
     while not any(directories.new_data_dir(Path(old.section.data_dir)).glob("postmaster.pid")) and soon(0) < until:
         CLOCK.sleep(Seconds(0.01))
-    os.kill(child, signal.SIGKILL)
-    os.waitpid(child, 0)
+    agent.kill()
+    agent.join()
     assert work.exists()
     assert directories.clean_up(on_server.data_upgrade(old.server).instance) != str(to)
     assert beside(old) == [] and serves(old) != to
