@@ -4,7 +4,7 @@ Instants are the world's true time in seconds; positions are counts of log recor
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pgctl.ha.types.effects import Request
@@ -13,7 +13,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History
 from tests.sim.modes import Mode
-from tests.sim.record_agents import AgentEvent
+from tests.sim.record_agents import AgentEvent, ConfigSet
 from tests.sim.record_procedures import ProcedureEvent
 
 
@@ -466,6 +466,15 @@ class Record:
     @property
     def modes(self) -> frozenset[Mode]:
         return self.beside | {self.mode}
+
+    def is_strict(self, at: float) -> bool:
+        """Whether synchronous_mode_strict is on at that time. The operator may have turned it off."""
+        stored = [each.strict for each in self.events if isinstance(each, ConfigSet) and each.at <= at]
+        return Mode.STRICT in self.modes and False not in stored[-1:]
+
+    def without_sites_of(self, members: Iterable[str]) -> "Record":
+        """The record as it would be if these members published no site, as under Patroni."""
+        return replace(self, sites={name: self.sites[name] for name in self.sites.keys() - {*members}})
 
     def may_confirm(self, primary: str | None, members: Iterable[str]) -> set[str]:
         """Those of the members that their tags and their sites let be synchronous standbys of that primary."""

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha.failover import vote
 from pgctl.ha.sync import next_step, slow
-from tests.sim import swarm
+from tests.sim import simulate, swarm
 from tests.sim.callers import Caller
 from tests.sim.checkers import INVARIANTS
 from tests.sim.generators import Act, Plan
@@ -32,6 +32,13 @@ def test_no_seed_breaks_an_invariant(seed):
 def test_no_suspicion_true_or_false_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.FAST)
     assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [65000130, 66000040])
+def test_a_seed_that_once_broke_an_invariant_keeps_them(seed):
+    assert not simulate.play((seed, Mode.SWARM, (), swarm.QUESTIONS))[0]
 
 
 def test_the_seeds_play_what_setup_makes_and_other_combinations():

@@ -322,15 +322,17 @@ def _is_reason_to_stay_up(text: str, asked: Questioned, record: Record) -> bool:
     if "would lose its quorum" in text:
         return 2 * len(voters - others_drained - {asked.place.host}) <= len(voters)
     if "synchronous_mode_strict" in text:
-        return Mode.STRICT in record.modes
+        return record.is_strict(asked.at)
     return any(re.search(rf"the drain of {name}\b", text) for name in others_drained)
 
 
-def _readiness(truth: Truth, record: Record) -> set[str]:
+def _readiness(asked: Questioned, record: Record) -> set[str]:
     """Returns what may be said of a failover. In strict mode it is only "possible" if no standby could then confirm."""
+    truth = asked.truth
+    published = record.without_sites_of(asked.place.patroni_members)
     standbys = {name for name in truth.members if not _is_leader(truth, name)} - _drained(truth)
     stalls = (
-        Mode.STRICT in record.modes and not record.may_confirm(name, standbys) for name in standbys - record.nofailover
+        record.is_strict(asked.at) and not published.may_confirm(name, standbys) for name in standbys - record.nofailover
     )
     return {"possible" if commits_wait else "ready" for commits_wait in stalls}
 
@@ -354,7 +356,7 @@ def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
     if found := re.search(".*unknown(?!.*no site is known).*", said.text):  # not every host is given a site
         yield f'says "{found[0]}"'
     level = "degraded" if has_true_finding(said.text) else "healthy"
-    expected = tuple(f"{level}, with failover {readiness}" for readiness in _readiness(asked.truth, record))
+    expected = tuple(f"{level}, with failover {readiness}" for readiness in _readiness(asked, record))
     if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith(expected):
         yield f"says {_verdict(said)}"
     if said.command not in (LIST_ALL, CHECK_ALL, MAY_REBOOT, ALERT) and _roles(said).keys() != asked.truth.members.keys():
