@@ -12,7 +12,18 @@ from functools import partial
 from typing import TypeVar
 
 from pgctl.dcs.leases import LEASE_ENDED
-from pgctl.dcs.store import COMPARISON_FAILED, NO_GUARD, Applied, Item, Listener, Rejected, Snapshot, Store, held_by
+from pgctl.dcs.store import (
+    COMPARISON_FAILED,
+    NO_GUARD,
+    Applied,
+    ChangedKeys,
+    Item,
+    Listener,
+    Rejected,
+    Snapshot,
+    Store,
+    held_by,
+)
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
@@ -88,6 +99,10 @@ class SharedStore:
         """When the next lease ends, if nothing happens."""
         return min((lease.deadline for lease in self.leases.values()), default=None)
 
+    def with_texts(self, names: frozenset[str]) -> ChangedKeys:
+        """These keys with their present values, as a watch reports them."""
+        return ChangedKeys(names, {name: row.value for name in names if (row := self.rows.get(name))})
+
     def changed_since(self, since: Revision) -> frozenset[str]:
         return frozenset(key for key, revision in self._changes.items() if revision > since)
 
@@ -115,11 +130,11 @@ class SharedStore:
 
     def write(self, key: str, value: str | None, lease: int | None = None) -> Revision:
         """Writes or, with None, removes; returns the new revision."""
-        self._record([key])
         if value is None:
             self.rows.pop(key, None)
         else:
-            self.rows[key] = _StoredKey(value, self.revision, lease)
+            self.rows[key] = _StoredKey(value, Revision(self.revision + 1), lease)
+        self._record([key])
         return self.revision
 
     def expire(self) -> None:
@@ -138,7 +153,7 @@ class SharedStore:
         self.revision = Revision(self.revision + 1)
         self._changes.update(dict.fromkeys(keys, self.revision))
         for listener in self.listeners:
-            listener(frozenset(keys))
+            listener(self.with_texts(frozenset(keys)))
         self.changing.notify_all()
 
 
@@ -214,7 +229,7 @@ class InprocStore(Store):
             if change is None:
                 return
             since, keys = change
-            changed(keys)
+            changed(self._shared_store.with_texts(keys))
 
     def close(self) -> None:
         with self._shared_store.changing:

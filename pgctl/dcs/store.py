@@ -21,9 +21,9 @@ the operator can keep (`docs/reference/data-safety.md`):
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, Self
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
@@ -69,8 +69,20 @@ class Rejected(NamedTuple):
 
 WriteResult = Applied | Rejected
 
-Listener = Callable[[frozenset[str]], None]
-"""Called with the names of the changed keys, or with the empty set if any key may have changed."""
+
+class ChangedKeys(frozenset[str]):
+    """These are the names of the keys that have changed. The empty set means that any key may have changed."""
+
+    texts: Mapping[str, str]
+    """The new values, as far as the watch has brought them. A deleted key has none. No decision may rest on them."""
+
+    def __new__(cls, names: Iterable[str] = (), texts: Mapping[str, str] = MappingProxyType({})) -> Self:
+        changed_keys = super().__new__(cls, names)
+        changed_keys.texts = {name: texts[name] for name in changed_keys if texts.get(name)}
+        return changed_keys
+
+
+Listener = Callable[[ChangedKeys], None]
 
 ABSENT = Revision(0)
 """As the expected revision of a write, this requires that the key does not exist."""
@@ -109,6 +121,16 @@ def health_check_timeout(end: Instant, clock: Clock, *, spare_s: float = 0.0) ->
     return Seconds(min(max(remaining_s - spare_s, _MIN_HEALTH_TIMEOUT_S), _MAX_HEALTH_TIMEOUT_S))
 
 
+class StoredValue(Protocol):
+    """Each DCS has read at least this of a key."""
+
+    @property
+    def value(self) -> str: ...
+
+    @property
+    def revision(self) -> Revision: ...
+
+
 class ChangeReporter:
     """Tells a watch's listener which keys differ between readings, for a DCS whose watches do not name them.
 
@@ -122,15 +144,22 @@ class ChangeReporter:
         if last is not None and last.revision == since:
             self._last_revisions = {key: item.revision for key, item in last.items.items()}
 
-    def report(self, revisions: Mapping[str, Revision]) -> None:
-        """Calls the listener with the keys whose revisions differ from those of the previous call, if there are any."""
+    def report(self, revisions: Mapping[str, Revision], texts: Mapping[str, str] = MappingProxyType({})) -> None:
+        """Calls the listener with the keys whose revisions differ from those of the previous call, if there are any.
+
+        `texts` has the values of the keys.
+        """
         previous = self._last_revisions
         self._last_revisions = revisions
         if previous is None:
-            self._listener(frozenset())
+            self._listener(ChangedKeys())
         elif previous != revisions:
             differences = previous.items() ^ revisions.items()
-            self._listener(frozenset(key for key, _ in differences))
+            self._listener(ChangedKeys((key for key, _ in differences), texts))
+
+    def report_items(self, items: Mapping[str, StoredValue]) -> None:
+        """Does the same for a reading of all keys."""
+        self.report({key: item.revision for key, item in items.items()}, {key: item.value for key, item in items.items()})
 
 
 class Store(ABC):

@@ -441,6 +441,16 @@ def test_a_watch_tells_of_what_others_write_and_delete(backend: Backend) -> None
         heard.wait("failover")
 
 
+@every_server
+def test_a_watch_brings_the_new_value_of_a_members_key(backend: Backend) -> None:
+    a, b = backend.open(), backend.open()
+    with watching(a, revision(a)) as heard:
+        applied(b.put("members/b", '{"state":"running"}', ttl=Seconds(60), budget=SOON))
+        heard.wait("members/b")
+    texts = [keys.texts["members/b"] for keys in heard if "members/b" in keys]
+    assert texts[-1] == b.snapshot(budget=SOON).items["members/b"].value
+
+
 def test_a_watch_misses_nothing_since_its_reading(backend: Backend) -> None:
     a, b = backend.open(), backend.open()
     applied(b.put("status", "0", budget=SOON))

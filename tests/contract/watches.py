@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 
-from pgctl.dcs.store import Store
+from pgctl.dcs.store import ChangedKeys, Store
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
@@ -15,7 +15,7 @@ FOREVER = Seconds(3600)
 """A budget that no test outlasts."""
 
 
-class Heard(list[frozenset[str]]):
+class Heard(list[ChangedKeys]):
     """The sets of keys that a watch has reported."""
 
     def wait(self, key: str) -> None:

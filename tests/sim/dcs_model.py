@@ -176,7 +176,7 @@ class MemberStore(InprocStore):
             return
         names, self._untold = self._untold, frozenset()
         if self._listener is not None:
-            self._listener(names)
+            self._listener(self._shared_store.with_texts(names))
 
     def close(self) -> None:
         self._closing.set()

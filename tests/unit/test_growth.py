@@ -1,6 +1,7 @@
 """What one more member or slot costs, in calls of functions: a count is the same on every machine, and a time is not."""
 
 import itertools
+import select
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 
 from pgctl.model.server.server_state import Phase
-from tests.unit.sized_cluster import END, SOON, Size, agent_of, command, cycle, member
+from tests.unit.sized_cluster import END, SOON, Size, agent_of, command, cycle, member, name_of
 
 NEW_POSITIONS = itertools.count(2 * END)
 """A member's key with one of these is in no cache of an earlier test."""
@@ -63,3 +64,42 @@ def test_the_list_of_members_reads_no_journal(tmp_path: Path) -> None:
     command(Size(), "list", tmp_path).run()  # loads the modules
     few, many = (calls(command(Size(changes=changes), "list", tmp_path).run) for changes in (20, 220))
     assert (many - few) / 200 < 100
+
+
+class SynchronousLeader:
+    """The leader of 20 members, each of which has written its key. It runs a cycle whenever its watch wakes it."""
+
+    def __init__(self) -> None:
+        self.agent = agent_of(Size(members=20, synchronous=True), Phase.PRIMARY)
+        self.agent.shared_store.listeners.append(self.agent.watcher.on_change)
+        for place in range(1, 20):
+            self.cycles_after(f"members/{name_of(place)}", member(place, END))
+
+    def cycles_after(self, key: str, text: str) -> int:
+        self.agent.write(key, text)
+        cycles = 0
+        while select.select([self.agent.wakeup.fileno()], [], [], 0)[0]:
+            self.agent.loop.turn()
+            cycles += 1
+        return cycles
+
+
+def test_standbys_that_only_move_on_cost_a_synchronous_leader_no_cycle() -> None:
+    leader = SynchronousLeader()
+    assert sum(leader.cycles_after(f"members/{name_of(place)}", member(place, END + 8192)) for place in range(1, 20)) == 0
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [('"running"', '"stopping"'), ('"xlog_location"', '"nothing"'), ('"timeline"', '"tags":{"nosync":true},"timeline"')],
+)
+def test_any_other_change_of_a_standby_wakes_a_synchronous_leader_and_so_does_its_end(old: str, new: str) -> None:
+    leader = SynchronousLeader()
+    assert leader.cycles_after("members/m07", member(7, END + 1).replace(old, new))
+    assert leader.cycles_after("members/m07", member(7, END + 2))
+
+
+def test_positions_wake_a_synchronous_leader_while_a_switchover_is_requested() -> None:
+    leader = SynchronousLeader()
+    leader.cycles_after("failover", '{"leader":"a","member":"m07","scheduled_at":"2099-01-01T00:00:00+00:00"}')
+    assert leader.cycles_after("members/m07", member(7, END + 1))

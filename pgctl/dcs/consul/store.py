@@ -174,7 +174,7 @@ class ConsulStore(LeasedStore[Sessions]):
             # The revision may be lower than before, after Consul was restored. A query with 0 would not wait.
             since = max(snapshot.revision, Revision(1))
             if not self._closed.is_set():
-                reporter.report({key: item.revision for key, item in snapshot.items.items()})
+                reporter.report_items(snapshot.items)
             if end - self._clock.now() < _SHORTEST_QUERY_S:
                 self._closed.wait(max(0.0, end - self._clock.now()))
 

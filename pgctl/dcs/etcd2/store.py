@@ -30,7 +30,7 @@ from pgctl.dcs import etcd_options, keys, store
 from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
 from pgctl.dcs.leases import LEASE_ENDED, LeaseMutex
-from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
+from pgctl.dcs.store import Applied, ChangedKeys, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.dcs.streams import START_OVER, OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Revision
@@ -208,7 +208,7 @@ class Etcd2Lease(LeaseMutex):
 
 _HISTORY_CLEARED = 401
 """etcd's error code for a watch that begins before the oldest change that it remembers."""
-_ANY_KEY: frozenset[str] = frozenset()
+_ANY_KEY = ChangedKeys()
 """A watch reports this empty set if any key may have changed."""
 
 
@@ -332,7 +332,7 @@ class Etcd2Store(Store):
             raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
         key = path.removeprefix(f"{self._base}/")
         is_whole_directory = key == path  # the change is not below the cluster's path, so it may affect any key
-        changed(_ANY_KEY if is_whole_directory else frozenset({key}))
+        changed(_ANY_KEY if is_whole_directory else ChangedKeys({key}, {key: str(node.get("value") or "")}))
         return max(modified, revision)
 
     def servers(self, *, budget: Seconds) -> DcsServers:

@@ -7,6 +7,7 @@ Source: etcd.io/docs/v3.5/dev-guide/api_grpc_gateway.
 import base64
 import json
 from collections.abc import Container, Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.dcs import client_errors
@@ -77,6 +78,8 @@ class WatchMessage(NamedTuple):
     created: bool = False
     compacted: bool = False
     ended: str = ""
+    texts: Mapping[str, str] = MappingProxyType({})
+    """The last value of each changed key, which is empty for a deleted one."""
 
 
 def b64(text: str) -> str:
@@ -145,6 +148,7 @@ def read_watch_message(result: Document) -> WatchMessage:
         created=bool(result.get("created")),
         compacted=number(result.get("compact_revision")) > 0,
         ended=str(result.get("cancel_reason") or "no reason given") if result.get("canceled") else "",
+        texts={unb64(row.get("key")): unb64(row.get("value")) for row in changed},
     )
 
 

@@ -17,7 +17,7 @@ from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.leases import Grant, GrantedLease, LeasedStore
-from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
+from pgctl.dcs.store import Applied, ChangedKeys, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import START_OVER, OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Alarm, Revision
@@ -214,9 +214,10 @@ class Etcd3Store(LeasedStore[int]):
             if message.ended:
                 raise NoReply("etcd ended the watch", detail=message.ended)
             if message.created and revision == START_OVER:
-                changed(frozenset())  # any key may have changed
+                changed(ChangedKeys())  # any key may have changed
             if new_changes := {key: key_revision for key, key_revision in message.keys if key_revision > revision}:
-                changed(frozenset(key.removeprefix(self._base) for key in new_changes))
+                texts = {key.removeprefix(self._base): message.texts[key] for key in new_changes}
+                changed(ChangedKeys(texts.keys(), texts))
             reached_revision = message.revision if revision == START_OVER else revision
             return max([reached_revision, *new_changes.values()])
 

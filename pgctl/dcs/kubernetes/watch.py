@@ -69,7 +69,7 @@ class KubernetesWatch:
     def _report_changes(self, reporter: ChangeReporter, end: Instant) -> None:
         """Reports the observed keys after each event of a stream, and whenever a leader lock expires."""
         while not self._is_stopped() and (now := self._clock.now()) < end:
-            reporter.report({key: stored.revision for key, stored in self._observed.keys(now).items()})
+            reporter.report_items(self._observed.keys(now))
             wake_at = min(end, self._observed.next_lock_expiry(now))
             with contextlib.suppress(queue.Empty):
                 self._wakeups.get(timeout=wake_at - now)

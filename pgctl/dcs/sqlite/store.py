@@ -126,7 +126,7 @@ class SqliteStore(LeasedStore[int]):
         while not self._closed.is_set() and (now := self._clock.now()) < end:
             snapshot = self._read(Instant(now + _POLL_WITHIN))
             if not self._closed.is_set():
-                reporter.report({key: item.revision for key, item in snapshot.items.items()})
+                reporter.report_items(snapshot.items)
             self._closed.wait(min(_POLL_EVERY, max(0.0, end - self._clock.now())))
 
     def close(self) -> None:

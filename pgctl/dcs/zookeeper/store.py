@@ -155,7 +155,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
                 woken.clear()
                 read_end = Instant(now + _WATCH_READ_WITHIN)
                 nodes = tree.read_nodes(self._general_session(), self._base.rstrip("/"), read_end, self._wake_watches)
-                reporter.report({key: node.revision for key, node in nodes.items()})
+                reporter.report_items(nodes)
                 woken.wait(end - self._clock.now())
         except StoreUnreachable:
             if not self._closed.is_set():  # else `close` ended the session during the read

@@ -82,6 +82,7 @@ def test_news_of_a_watch() -> None:
     gone = {"type": "DELETE", "kv": {"key": messages.b64("/p/sync"), "mod_revision": "9"}}
     heard = messages.read_watch_message({"header": {"revision": "9"}, "events": [put, gone]})
     assert heard.keys == (("/p/leader", 8), ("/p/sync", 9)) and heard.revision == 9
+    assert heard.texts == {"/p/leader": "a", "/p/sync": ""}
     assert messages.read_watch_message({"created": True, "header": {"revision": "3"}}).created
     lost = messages.read_watch_message({"canceled": True, "compact_revision": "5"})
     assert lost.compacted and lost.ended and not messages.read_watch_message({}).compacted
