@@ -42,6 +42,15 @@ def test_routine_work_is_quiet(work, mode):
     played(only(work, mode, lasts=3.0), "routine work is quiet")
 
 
+def test_a_crash_during_the_preparation_of_a_switchover_is_a_failover():
+    acts = (Act(1.0, BATCH, LEADER, 70.0, number=12.0), Act(2.0, "switchover", LEADER), Act(9.0, "kill postmaster", LEADER))
+    plan = Plan(15.0, "", acts, Mode.ASYNCHRONOUS, 1, after=3.0, primary_start_timeout=0.0, failover_on_crash=True)
+    outcome = run(1, plan)
+    assert not outcome.violations
+    kinds = [each.event.what for each in journal.told(outcome.record, in_the_end=True)]
+    assert "failover" in kinds and "switchover" not in kinds
+
+
 def test_a_rebooted_standby_says_why_it_stopped():
     text = played(only("reboot", Mode.SYNCHRONOUS, member=SYNCHRONOUS), "routine work is quiet")
     assert "was stopped because its agent was shutting down" in text

@@ -13,7 +13,7 @@ from pgctl.ha.slots import gaps, logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
-from pgctl.ha.types.jobs import Job, Owns, Promote
+from pgctl.ha.types.jobs import Job, Owns, Promote, Stop
 from pgctl.ha.types.view import JobState, ReadView, View
 from pgctl.model.failover import holdups, sync_eligibility
 from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role, State
@@ -162,10 +162,13 @@ def state(view: View) -> State:
         return _STATE_OF_PHASE[view.server.phase]
     if view.recall(Retries).start_failures and view.server.phase is Phase.DOWN:
         return State.START_FAILED
+    return State.CRASHED if _was_killed(view) and not view.settings.pause else State.STOPPED
+
+
+def _was_killed(view: View) -> bool:
+    """Returns whether pg_control shows no clean shutdown. That tells of a crash only if the server is down."""
     control = view.server.control
-    # After a clean shutdown pg_control has another state than these.
-    was_killed = control is not None and control.state in ("in production", "in archive recovery")
-    return State.CRASHED if was_killed and not view.settings.pause else State.STOPPED
+    return control is not None and control.state in ("in production", "in archive recovery")
 
 
 def _state_during_job(view: View, running: JobState) -> State | None:
@@ -173,6 +176,8 @@ def _state_during_job(view: View, running: JobState) -> State | None:
 
     Some jobs leave the server serving at first, as a stop does during its checkpoint. The server's own state applies then.
     """
+    if isinstance(running.job, Stop) and view.server.phase is Phase.DOWN and _was_killed(view):
+        return None  # otherwise the next leader would take the crash for the handover that this job has prepared
     if running.state is not None:  # the job has reported a state for its present step
         return running.state
     server_serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and running.writes_refused_at is None
