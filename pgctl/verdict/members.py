@@ -92,6 +92,10 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
         api_url = member_picture.member.api_url
         sign = "answers" if answer.name in reading.listening else "is listed as streaming"
         return f"check whether a firewall blocks {api_url}, because its server {sign}. Otherwise read {log_location}"
+    # Without the address of its server, nothing tells a lost host from a closed port.
+    member = member_picture.member if member_picture is not None else None
+    if member is not None and member.api_url and not member.conn_url and not answer.unserved:
+        return f"check whether its host is up, and whether a firewall blocks {member.api_url}. Otherwise read {log_location}"
     return agent_advice.for_unreachable_agent(reading.known_cluster, answer.name, reading.answers)
 
 

@@ -318,7 +318,9 @@ def _describe_silence(cluster_reading: Reading, name: str) -> str:
     # A member without a key has no address to be asked at, and only the DCS would show its return.
     if cluster_reading.cluster is None and name not in cluster_reading.answer_by_name:
         return f"{name} was missing when the DCS was last read"
-    may_server_run = name in cluster_reading.listening or cluster_reading.picture.members[name].streams
+    picture = cluster_reading.picture.members[name]
+    is_server_unknown = cluster_reading.cluster is None and not picture.member.conn_url  # it could not be probed
+    may_server_run = name in cluster_reading.listening or picture.streams or is_server_unknown
     return f"the agent of {name} is unreachable" if may_server_run else f"{name} is unreachable"
 
 

@@ -19,12 +19,14 @@ from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
 from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
+from pgctl.verdict import members as verdict_members
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers
 from tests.unit.agent.site import END, GB, LOCAL, Agent, answer, cluster
@@ -156,6 +158,16 @@ def test_without_the_dcs_a_member_that_was_not_asked_may_be_back() -> None:
     without_dcs = replace(with_dcs, cluster=None, earlier_cluster=known)
     assert api_overview._problems(with_dcs, poll)[0]["problem"] == "c is unreachable"
     assert api_overview._problems(without_dcs, poll)[0]["problem"] == "c was missing when the DCS was last read"
+
+
+def test_a_server_without_a_known_address_is_not_called_lost() -> None:
+    known = cluster("a", "b", leader="a")
+    known = known._replace(members=tuple(member._replace(conn_url=None) for member in known.members))
+    reading = replace(readings.read(known), cluster=None, earlier_cluster=known, answers=(PeerStatus("b", False),))
+    problems = api_overview._problems(reading, MemberPoll(silent_since={"b": Instant(998)}))
+    assert problems[0]["problem"] == "the agent of b is unreachable"
+    (finding,) = verdict_members.unreachable_agents(reading)
+    assert finding.remedy.startswith("check whether its host is up, and whether a firewall blocks")
 
 
 def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:
