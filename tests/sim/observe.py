@@ -271,7 +271,7 @@ class Observer:
         def note_stop() -> None:
             before_signal()
             world, node = self._world, self._node
-            if sender is not None and node.server.running:
+            if sender is not None and node.server.running and node.server.phase is not Phase.STOPPING:
                 writable = (each.name for each in (node, *world.nodes.values()) if each.server.writable)
                 world.fleet[0].note(StoppedOnRequest(world.now, sender, node.name, next(writable, None)))
 

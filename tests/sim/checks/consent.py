@@ -82,7 +82,7 @@ def _is_promoted_before_restore(record: Record, ran: Ran, stop: StoppedOnRequest
 
 
 def _second_primary(ran: Ran) -> Iterator[str]:
-    if announcements.has_step(ran.announcement, "remote primary has stopped"):
+    if ran.requests and announcements.has_step(ran.announcement, "remote primary has stopped"):
         for before, after, _ in ran.effects.values():
             if before.remote_accepts_writes and not after.is_standby_cluster:
                 yield "promotes the cluster while the remote primary accepts writes"
