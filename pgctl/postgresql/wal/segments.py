@@ -8,7 +8,8 @@ Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
 """
 
 import os
-import re
+from bisect import bisect_left
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice, pairwise
 from pathlib import Path
@@ -16,27 +17,33 @@ from pathlib import Path
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.wal import timeline_history
+from pgctl.postgresql.wal import listing, timeline_history
 
-_NAME = re.compile(r"[0-9A-F]{24}")
 _BYTES_PER_LOG_ID = 1 << 32
 _SEGMENTS_TO_MEASURE = 8
 
 
 def is_name(name: str) -> bool:
-    return _NAME.fullmatch(name) is not None
+    return listing.SEGMENT_NAME.fullmatch(name) is not None
 
 
 def names_in(wal: Path) -> list[str]:
     """Returns the names of the segments in a directory, sorted. Raises OSError."""
-    return sorted(filter(_NAME.fullmatch, os.listdir(wal)))
+    return sorted(filter(is_name, os.listdir(wal)))
 
 
-def names(instance: Instance) -> list[str]:
-    """Returns the names of this server's segments, sorted. The list is empty if pg_wal cannot be read."""
-    with suppress(OSError):
-        return names_in(instance.wal_dir)
-    return []
+def names(instance: Instance) -> Sequence[str]:
+    """Returns the names of this server's segments, sorted. There are none if pg_wal cannot be read."""
+    return listing.read(instance).segments
+
+
+def of_timeline(sorted_names: Sequence[str], timeline: int) -> Sequence[str]:
+    """Returns those of the names that belong to this timeline."""
+    return sorted_names[_first_after(sorted_names, timeline - 1) : _first_after(sorted_names, timeline)]
+
+
+def _first_after(sorted_names: Sequence[str], timeline: int) -> int:
+    return bisect_left(sorted_names, timeline + 1, key=lambda name: int(name[:8], 16))
 
 
 def size(instance: Instance) -> int:
@@ -58,7 +65,8 @@ def last_write(instance: Instance, redo_segment: str = "") -> float | None:
     Segments before `redo_segment`, in which the last checkpoint began, are not looked at. A slot may keep thousands.
     """
     with suppress(OSError):
-        recent_names = (name for name in names(instance) if name >= redo_segment)
+        all_names = names(instance)
+        recent_names = all_names[bisect_left(all_names, redo_segment) :]
         last = max(((instance.wal_dir / name).stat().st_mtime for name in recent_names), default=0.0)
         if last > (instance.data_dir / files.PG_CONTROL).stat().st_mtime:
             return last
@@ -82,17 +90,15 @@ def start_of(name: str, size: int) -> Lsn:
     return Lsn(int(name[8:16], 16) * _BYTES_PER_LOG_ID + int(name[16:], 16) * size)
 
 
-def timelines_with(instance: Instance, ending: str = "") -> list[int]:
-    """Returns the timelines that have a segment here whose name has this ending, in ascending order."""
-    with suppress(OSError):
-        prefixes = {name[:8] for name in os.listdir(instance.wal_dir) if name.endswith(ending) and is_name(name)}
-        return sorted(int(prefix, 16) for prefix in prefixes)
-    return []
+def timelines_with(instance: Instance, ending: str) -> list[int]:
+    """Returns the timelines that have the segment with this suffix here, in ascending order."""
+    return [int(name[:8], 16) for name in names(instance) if name.endswith(ending)]
 
 
 def newest_timeline(instance: Instance) -> int | None:
     """Returns the latest timeline with a segment here, which the server is on or follows, or None if there is none."""
-    return max(timelines_with(instance), default=None)
+    all_names = names(instance)
+    return int(all_names[-1][:8], 16) if all_names else None
 
 
 def end_of_files(instance: Instance, timeline: int, since: Lsn) -> Lsn:

@@ -1,7 +1,6 @@
 """This module reads timeline histories: the local server's from its files, and another's over a replication connection."""
 
-import os
-import re
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,23 +12,21 @@ from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import listing
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 """The content of a history file that only reserves its number (`reserved_timelines`)."""
-_NAME = re.compile(r"[0-9A-F]{8}\.history")
 
 
 def local_path(instance: Instance, timeline: int) -> Path:
     return instance.wal_dir / f"{timeline:08X}.history"
 
 
-def local_numbers(instance: Instance) -> list[int]:
+def local_numbers(instance: Instance) -> Sequence[int]:
     """Returns the timelines that have a history file in pg_wal, in ascending order. It reads none of the files."""
-    with suppress(OSError):
-        return sorted(int(name[:8], 16) for name in filter(_NAME.fullmatch, os.listdir(instance.wal_dir)))
-    return []
+    return listing.read(instance).histories
 
 
 def local_since(instance: Instance, first: int) -> dict[int, TimelineHistory]:

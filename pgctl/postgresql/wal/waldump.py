@@ -296,8 +296,7 @@ def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, FirstP
     names = segments.names(instance)
     if not names:
         return None
-    timeline = timeline or int(names[-1][:8], 16)
-    names = [name for name in names if int(name[:8], 16) == timeline]
+    names = segments.of_timeline(names, timeline or int(names[-1][:8], 16))
 
     def is_recycled(name: str) -> bool:
         first_page = _first_page(instance, name)

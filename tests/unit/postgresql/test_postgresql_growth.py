@@ -1,7 +1,9 @@
 """What a promotion, a crash and a cycle do with files and sessions does not grow with the cluster's age or size."""
 
 import os
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,7 +17,9 @@ from pgctl.postgresql.operations import promote
 from pgctl.postgresql.process import os_processes
 from pgctl.postgresql.process.os_processes import Process
 from pgctl.postgresql.slots import physical_slots
-from pgctl.postgresql.wal import cluster_timelines, reserved_timelines, segments
+from pgctl.postgresql.wal import cluster_timelines, listing, reserved_timelines, segments
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 
 SEGMENT = 1 << 20
 HISTORY = TimelineHistory(100, tuple(Switch(number, Lsn(number), "a promotion") for number in range(1, 100)))
@@ -70,6 +74,28 @@ def test_the_last_write_before_a_crash_is_looked_for_from_the_last_checkpoint_on
     looked_at = noted_calls(monkeypatch, Path, "stat")
     assert segments.last_write(old, segments.name_of(100, Lsn(END - SEGMENT), SEGMENT))
     assert sum(segments.is_name(path.name) for path in looked_at) == 2
+
+
+def test_a_long_listing_is_kept_until_the_directory_changes(old, monkeypatch):
+    monkeypatch.setattr(listing, "LONG", 300)
+    old = replace(old, clock=SystemClock())
+    listed = noted_calls(monkeypatch, os, "listdir")
+    assert segments.newest_timeline(old) == 100
+    old.clock.sleep(Seconds(0.02))  # a tick of the file system's clock
+    assert [segments.timeline_at(old, END) for _ in range(10)] == [100] * 10
+    assert len(listed) == 2
+    (old.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
+    assert segments.newest_timeline(old) == 101
+
+
+def test_a_change_within_one_tick_of_the_file_systems_clock_is_seen(old, monkeypatch):
+    monkeypatch.setattr(listing, "LONG", 300)
+    status = old.wal_dir.stat()
+    monkeypatch.setattr(Path, "stat", lambda path: status)
+    old = replace(old, clock=SimpleNamespace(now=lambda: 1.0))
+    assert [segments.newest_timeline(old) for _ in range(3)] == [100] * 3
+    (old.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
+    assert segments.newest_timeline(old) == 101
 
 
 def test_the_end_of_the_files_is_found_without_a_list_of_all(old, monkeypatch):
