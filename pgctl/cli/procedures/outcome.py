@@ -22,7 +22,6 @@ from pgctl.model.server import error_messages
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
-from pgctl.primitives.errors import PgctlError
 from pgctl.verdict import availability, judge, reported
 from pgctl.verdict.reading import Reading
 
@@ -44,14 +43,8 @@ class ServiceResult(NamedTuple):
 
 
 def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> bool:
-    """Waits until the cluster serves, and returns whether that was seen. If not, the command's outcome is unknown.
-
-    A command that has requested nothing has no outcome that is still to come. So it raises PgctlError instead.
-    """
+    """Waits until the cluster serves, and returns whether that was seen. If not, the command's outcome is unknown."""
     missing = await_service(context, before, started)
-    if missing is not None and not context.outbox.has_sent:
-        message = f"nothing had to be changed, but {before.scope} does not serve as it should"
-        raise PgctlError(message, detail=missing, hint="`pgctl status` says more.")
     if missing is not None:
         context.warn(f"the command stopped waiting for its result: {missing}. `pgctl status` says more.")
         context.outbox.conclude(Outcome.UNKNOWN)

@@ -157,8 +157,10 @@ def _request(
         return consent.dry_run(plan.cluster.scope, announcement)
     cluster, request, statuses, why_needless = consent.obtain(context, propose, force=force)
     if why_needless is not None:
-        if request.scheduled_at is None and not no_wait:  # an earlier run may have ended before commits worked
-            outcome.confirm(context, cluster)
+        awaits_service = request.scheduled_at is None and not no_wait  # an earlier run may have ended before commits worked
+        if awaits_service and (missing := outcome.await_service(context, cluster)):
+            message = f"{why_needless}, but {cluster.scope} does not serve as it should"
+            raise PgctlError(message, detail=missing, hint="Nothing was changed. `pgctl status` says more.")
         return render(cluster.scope, action, request, SwitchoverResult("already so", why_needless, cluster.leader_name))
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     context.outbox.conclude(result.outcome)
