@@ -136,10 +136,13 @@ def _for_members_without_data(cluster: Cluster, reading: Reading) -> str | None:
 def _for_maintenance_mode(cluster: Cluster, reading: Reading) -> str | None:
     if not cluster.settings.pause:
         return None
-    has_answered = reading.leader_answer is not None and reading.leader_answer.answered
+    answer = reading.leader_answer
+    has_answered = answer is not None and answer.answered
     if reading.last_leader in membership.silent_members(cluster) and not has_answered:
         start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
         return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
+    if answer is not None and reading.cannot_read_dcs(answer):
+        return f"restore the connection from {answer.name} to the DCS, without which it starts no primary"
     return how_to_start_in_maintenance(reading)
 
 

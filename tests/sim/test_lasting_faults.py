@@ -31,6 +31,16 @@ def test_a_passing_fault_of_the_same_kind_does_not_lift_it(fault):
     assert not ran.effects["sim"].before.members["c"].is_well
 
 
+def test_a_stopped_primary_without_the_dcs_is_not_called_unreachable():
+    acts = (Act(1.5, "reboot the host", LEADER, 1.0), Act(4.0, "pgctl stop", LEADER, 2.0))
+    lasting = (Act(0.0, "cut store", LEADER),)
+    plan = Plan(9.0, "", acts, Mode.SYNCHRONOUS, after=0.0, beside=(Mode.FAILSAFE,), members=("a",), lasting=lasting)
+    outcome = run(1, plan)
+    assert not outcome.violations, shorter(outcome)
+    start = next(ran for ran in runs.events(outcome.record, Ran) if ran.procedure == "start")
+    assert "a does not report to the DCS" in runs.last_words(start)
+
+
 def test_an_unannounced_pause_under_force_is_noticed(monkeypatch):
     monkeypatch.setattr(forecast, "measured_downtime", lambda *_: WritesWait(NO_WAIT))
     plan = lasting_faults.add(work(modes.CHANGE_SIZE, modes.PENDING), TABLE["a standby's agent is down"], "c")

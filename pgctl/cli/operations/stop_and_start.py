@@ -144,10 +144,12 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
         if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT, blames=True), Wait):
             return wait
         failed = [member_operations.describe(result) for result in self.started if result.outcome not in SUCCESSFUL]
+        absent = (f"{name} does not report to the DCS." for name in membership.silent_members(seen.keys))
         raise seen.store_error or PgctlError(
             "the primary has not started, so the cluster stays in maintenance mode",
-            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent_members(seen.keys)))),
-            hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
+            detail=" ".join((*failed, *absent)),
+            hint="Run the same command again when its host is up and reaches the DCS. "
+            "If it is lost, `pgctl resume` lets a standby take over.",
         )
 
 
