@@ -9,7 +9,7 @@ from typing import Any
 
 from pgctl.model.server.server_state import Phase, Positions, Slot, WalSender
 from pgctl.model.stored import sync
-from pgctl.model.values import json_codec, json_values
+from pgctl.model.values import json_values
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
@@ -248,15 +248,21 @@ def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:
 def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
     """Converts the rows of pg_replication_slots. Columns that an older server lacks count as false."""
     return tuple(
-        json_codec.read_stored(
-            Slot,
-            row,
+        Slot(
             name=row["slot_name"],
             type=row["slot_type"],
+            active=row["active"],
             restart_lsn=parse_lsn(row["restart_lsn"]),
             confirmed_flush_lsn=parse_lsn(row["confirmed_flush_lsn"]),
+            database=row["database"],
+            plugin=row["plugin"],
             has_xmin=row["xmin"] is not None or row["catalog_xmin"] is not None,
             catalog_xmin=json_values.integer(row["catalog_xmin"]),
+            wal_status=row.get("wal_status"),
+            failover=row.get("failover", False),
+            synced=row.get("synced", False),
+            temporary=row["temporary"],
+            has_sent=bool(row.get("has_sent")),
         )
         for row in rows or ()
     )
