@@ -168,7 +168,7 @@ def state(view: View) -> State:
 def _was_killed(view: View) -> bool:
     """Returns whether pg_control shows no clean shutdown. That tells of a crash only if the server is down."""
     control = view.server.control
-    return control is not None and control.state in ("in production", "in archive recovery")
+    return control is not None and control.state in ("in production", "in archive recovery", "shutting down")
 
 
 def _state_during_job(view: View, running: JobState) -> State | None:

@@ -146,6 +146,14 @@ def test_a_server_killed_in_pause_is_stopped(pause, state):
     assert member_key.state(replace(view, cluster=LED._replace(settings=Settings(pause=pause)))) is state
 
 
+@pytest.mark.parametrize(
+    ("found", "state"), [("in production", State.CRASHED), ("shutting down", State.CRASHED), ("shut down", State.STOPPING)]
+)
+def test_a_stop_does_not_hide_that_the_server_was_killed(found, state):
+    server = ServerState(Phase.DOWN, control=control(found))
+    assert member_key.state(View(Instant(1000), Wall(1000), HOST, server, job=JobState(Stop(), Instant(990)))) is state
+
+
 def test_a_bootstrap_says_how_far_the_operators_method_is():
     """Until it has ended."""
     job = JobState(Bootstrap(), Instant(990), state=State.RUNNING_CUSTOM_BOOTSTRAP)
