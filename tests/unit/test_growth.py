@@ -4,6 +4,7 @@ import itertools
 import select
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -97,6 +98,13 @@ def test_any_other_change_of_a_standby_wakes_a_synchronous_leader_and_so_does_it
     leader = SynchronousLeader()
     assert leader.cycles_after("members/m07", member(7, END + 1).replace(old, new))
     assert leader.cycles_after("members/m07", member(7, END + 2))
+
+
+def test_a_key_that_the_last_cycle_has_missed_wakes_a_synchronous_leader() -> None:
+    leader = SynchronousLeader()
+    watcher = leader.agent.watcher
+    watcher.awaited = replace(watcher.awaited, known_members=watcher.awaited.known_members - {"m07"})
+    assert leader.cycles_after("members/m07", member(7, END + 1))
 
 
 def test_positions_wake_a_synchronous_leader_while_a_switchover_is_requested() -> None:

@@ -154,6 +154,6 @@ class StoreWatcher:
         if name is None or text is None:
             return False
         self._texts[key] = text
-        if previous is None or not awaited.ignores_positions:
+        if previous is None or not awaited.ignores_positions or name not in awaited.known_members:
             return False
         return _without_positions(name, previous) == _without_positions(name, text)
