@@ -20,8 +20,8 @@ SEGMENT_NAME = re.compile(r"[0-9A-F]{24}")
 _HISTORY_NAME = re.compile(r"[0-9A-F]{8}\.history")
 LONG = 1000
 """Fewer segments than this are listed in about a millisecond, so such a listing is never kept."""
-_TICK = 0.015
-"""Linux advances the clock of files at least every 10 ms."""
+_TICK = 0.1
+"""Linux advances the clock of files at least every 10 ms, but in a virtual machine some of those ticks may come late."""
 _TICK_OF_WHOLE_SECONDS = 2.1
 """The same for a file system whose times have no fractions."""
 

@@ -81,7 +81,7 @@ def test_a_long_listing_is_kept_until_the_directory_changes(old, monkeypatch):
     old = replace(old, clock=SystemClock())
     listed = noted_calls(monkeypatch, os, "listdir")
     assert segments.newest_timeline(old) == 100
-    old.clock.sleep(Seconds(0.02))  # a tick of the file system's clock
+    old.clock.sleep(Seconds(0.11))  # a tick of the file system's clock
     assert [segments.timeline_at(old, END) for _ in range(10)] == [100] * 10
     assert len(listed) == 2
     (old.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
