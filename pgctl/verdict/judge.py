@@ -187,9 +187,7 @@ def _why_leader_unconfirmed(reading: Reading) -> str | None:
         return f"The agent of {leader.name} refuses this command: {leader.problem}."
     if any(answer.answered for answer in reading.answers):
         # An open port does not show that the server is still a primary. Its standbys' streams have to.
-        picture = reading.picture
-        has_lost_its_standbys = picture.lacking_stream and not any(standby.streams for standby in picture.standbys)
-        if reading.last_leader in reading.listening and has_lost_its_standbys:
+        if reading.last_leader in reading.listening and not any(standby.streams for standby in reading.picture.standbys):
             return f"The agent of the leader {reading.last_leader} does not answer, and no standby streams."
         return None
     # No agent answers. An access problem that is no refusal by the agent is a certificate that this host does not trust.

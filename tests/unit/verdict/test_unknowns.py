@@ -248,3 +248,10 @@ def test_a_new_agent_without_the_dcs_has_not_read_it_lately():
 def test_a_leader_that_shows_only_an_open_port_needs_a_standby_that_streams(without_stream, level):
     reading = read(healthy(), lost="a", listening=frozenset("a"))
     assert judge.judge(reporting(reading, without_stream, replication_state="")).level == level
+
+
+def test_a_standby_that_is_starting_does_not_vouch_for_a_leader_with_an_open_port():
+    starting = PAIR.member("b")._replace(state="starting", replication_state=None)
+    cluster = PAIR._replace(members=(PAIR.member("a"),), status=Status(END, retain_slots=("b",)))
+    seen = PAIR._replace(members=(PAIR.member("a"), starting))
+    assert judge.judge(read(cluster, lost="a", seen=seen, listening=frozenset("a"))).level == "unknown"
