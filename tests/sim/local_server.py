@@ -607,7 +607,9 @@ class LocalServer:
         self.node.clones += 1
 
     def recover_interrupted_clone(self) -> None:
-        if self.model.cloning:
+        if self.node.patroni:  # it has deleted the former data, and clones again
+            self.model.cloning = False
+        elif self.model.cloning:
             self.model.put_back_replaced()
 
     def put_back_replaced_data(self) -> None:
