@@ -1,5 +1,7 @@
 """Commands on a cluster that already has a fault. The first leader is a, and its synchronous standby is b."""
 
+from dataclasses import replace
+
 import pytest
 
 from pgctl.model.overview import forecast
@@ -39,6 +41,15 @@ def test_a_stopped_primary_without_the_dcs_is_not_called_unreachable():
     assert not outcome.violations, shorter(outcome)
     start = next(ran for ran in runs.events(outcome.record, Ran) if ran.procedure == "start")
     assert "a does not report to the DCS" in runs.last_words(start)
+
+
+def test_a_clone_is_not_awaited_to_stream_from_a_standby_that_does_not():
+    reinit = Act(3.0, "pgctl reinit MEMBER", "c", 2.0, caller=Caller(options=("--from-leader", "--wait")))
+    plan = Plan(9.0, "", (reinit,), Mode.QUORUM, after=0.0, tags=(("c", "replicatefrom", "b"),), first="a")
+    outcome = run(1, replace(plan, lasting=(Act(0.0, modes.REFUSE_STREAM, "b"),)))
+    assert not outcome.violations, shorter(outcome)
+    ran = runs.events(outcome.record, Ran)[0]
+    assert ran.code == 1 and not ran.requests and "it follows b, which receives no WAL" in ran.output
 
 
 def test_an_unannounced_pause_under_force_is_noticed(monkeypatch):

@@ -24,6 +24,7 @@ from pgctl.model.members.member import Member, State, is_failed_start, state_phr
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Cost
 from pgctl.model.overview.forecast import of_reinit, reinit_step, silent_leader
+from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
@@ -95,7 +96,7 @@ def reinit(
     The command returns once the work has begun. With --wait it ends when the member streams and commits work.
     """
     body = Reinitialize(force=force, from_leader=from_leader, accept_data_loss=accept_data_loss)
-    propose = partial(_propose, context, words, body, is_dry_run=dry_run)
+    propose = partial(_propose, context, words, body, is_dry_run=dry_run, wait=wait)
     if dry_run:
         announcement, (cluster, _members, _plans) = propose()
         return consent.dry_run(cluster.scope, announcement)
@@ -126,13 +127,15 @@ def _request_clones(
 
 
 def _propose(
-    context: CommandContext, words: Sequence[str], body: Reinitialize, *, is_dry_run: bool
+    context: CommandContext, words: Sequence[str], body: Reinitialize, *, is_dry_run: bool, wait: bool
 ) -> Proposal[tuple[Cluster, Sequence[Member], ClonePlans]]:
     """Asks the members for their plans, and returns what happens to the data of each. Raises PgctlError."""
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
     reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
     acting_leader.require_dcs(cluster, reading.answers)
+    if wait:
+        _require_streaming_upstreams(reading.picture, members)
     plans = _ask_for_plans(context, reading, members, body)
     unready = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if is_dry_run:
@@ -161,6 +164,20 @@ def _propose(
     announcement = stop_costs.of_replacing_data(announcement, reading, cloned, "until a clone streams")
     announcement = long_transactions.add(context, announcement, map(cluster.member, cloned), reading.answer_by_name)
     return Proposal(announcement, (cluster, members, plans))
+
+
+def _require_streaming_upstreams(picture: Picture, members: Sequence[Member]) -> None:
+    """Raises RequestRefused if a clone could not stream, because the standby that it is to follow receives no WAL."""
+    names = {member.name for member in members}
+    lacking_stream = (picture.members[name].member for name in picture.lacking_stream)
+    idle = {member.name for member in lacking_stream if member.relays_wal and not member.replication_state}
+    for standby in picture.standbys:
+        if standby.name in names and standby.upstream in idle - names:
+            raise RequestRefused(
+                f"a clone on {standby.name} could not stream, so nothing was changed",
+                detail=f"it follows {standby.upstream}, which receives no WAL",
+                hint=f"Repair {standby.upstream} first, or leave out --wait.",
+            )
 
 
 def _check_leader_answers(context: CommandContext, reading: Reading, plans: ClonePlans, body: Reinitialize) -> list[str]:
