@@ -116,6 +116,8 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = f"if a member holds the leader lock again, run `{remedy}`"
         elif _lacks_standby_to_try_changes(cluster):
             remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
+        elif idle := [member.name for member in due if _cannot_replay_limit(reading, member)]:
+            remedy = f"if {show_list(idle)} streams again, run `{remedy}`"
         elif all(_may_await_delayed_limit(reading, member) for member in due):
             remedy = f"if a standby is delayed, wait until it has replayed the primary's restart, and then run `{remedy}`"
         yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
@@ -123,6 +125,11 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def _is_silent(reading: Reading, name: str) -> bool:
     return name in reading.answer_by_name and not reading.has_answered(name)
+
+
+def _cannot_replay_limit(reading: Reading, member: Member) -> bool:
+    """Returns whether a standby must first replay a lowered limit, and lacks the stream that would bring it."""
+    return member.name in reading.picture.lacking_stream and restarts.are_all_blocked(member.pending_restart_reason)
 
 
 def _may_await_delayed_limit(reading: Reading, member: Member) -> bool:

@@ -52,6 +52,12 @@ def test_a_clone_is_not_awaited_to_stream_from_a_standby_that_does_not():
     assert ran.code == 1 and not ran.requests and "it follows b, which receives no WAL" in ran.output
 
 
+def test_a_standby_without_a_stream_is_announced_to_miss_a_lowered_limit():
+    acts = (Act(1.5, "lower a limit", "b", 1.0), Act(3.0, modes.PENDING, "b", 2.0))
+    ran = play("a standby cannot stream", "b", *acts)[0]
+    assert (ran.dry_run.code, ran.code) == (1, 1) and "it cannot replay the leader's lowered limits" in ran.output
+
+
 def test_an_unannounced_pause_under_force_is_noticed(monkeypatch):
     monkeypatch.setattr(forecast, "measured_downtime", lambda *_: WritesWait(NO_WAIT))
     plan = lasting_faults.add(work(modes.CHANGE_SIZE, modes.PENDING), TABLE["a standby's agent is down"], "c")
