@@ -152,6 +152,9 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
         expected = [] if is_start else list(_out_of_service(ran, before))
         if "--only" in ran.words and "until a standby streams again" in ran.announcement.writes.text:
             expected.append(_NOT_SERVING)  # strict mode's only standby stays at the recovery target
+        if ran.procedure == "failover" and f"do not stream from it yet: {before.leader}" in ran.output:
+            # It ends when commits work, and says that the former primary has not returned.
+            expected += (f"the server of {before.leader} is {phase}" for phase in (Phase.DOWN, Phase.STARTING))
         yield from (each for each in _out_of_service(ran, after) if each not in expected)
     is_for_all = not _CHOOSING_OPTIONS & {*ran.words} and not runs.named(ran, before)
     for name, member in after.members.items():

@@ -12,6 +12,8 @@ from tests.sim.record_agents import AgentBegan, StatusTaken
 
 NOTICED_WITHIN = 15.0
 """Seconds without a commit, after which the cluster is not healthy."""
+NEXT_TRY_WITHIN = 0.1
+"""Seconds in which a client tries again. A commit by then shows that a server which has just opened did accept writes."""
 PROBED_WITHIN = 20.0
 """Seconds in which, with one `loop_wait`, the manual promises to report what only the probe finds."""
 ONLY_PROBED = frozenset({"hang postmaster", "refuse login"})
@@ -30,7 +32,7 @@ def healthy_means_commits(record: Record) -> Seen:
     commits = sorted(at for at, _, _ in record.acknowledged)
     idle = [each for each in record.events if isinstance(each, ActBegan) and each.kind == OPEN]
     for taken in (each for each in record.events if isinstance(each, StatusTaken)):
-        before = bisect_right(commits, taken.at)
+        before = bisect_right(commits, taken.at + NEXT_TRY_WITHIN)
         tried = not any(act.at < taken.at < act.until + NOTICED_WITHIN for act in idle)
         if (
             before
