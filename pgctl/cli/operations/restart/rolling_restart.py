@@ -169,7 +169,8 @@ class RollingRestart:
 
     def _may_still_restart_leader(self, turns: Sequence[Turn]) -> bool:
         """Returns whether the user has agreed to the write downtime of a leader's restart, and none was restarted yet."""
-        return self.before.leader_member in self.members and not any(turn.was_leader for turn in turns)
+        was_announced = self.before.leader_member in self.members and self.before.leader_name not in self.skipped
+        return was_announced and not any(turn.was_leader for turn in turns)
 
     def _second_turns(self, seen: Observation, turns: Sequence[Turn]) -> list[Member]:
         """Returns the standbys that were restarted too early: the leader came last, and only now has the new settings.
