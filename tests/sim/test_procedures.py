@@ -216,6 +216,21 @@ def test_rebooting_two_hosts_in_turn_leaves_no_time_in_which_nobody_may_lead():
     assert [each.effects["sim"].after.leader for each in events if isinstance(each, Ran)] == ["a", "b"]
 
 
+def test_a_standby_that_replaces_a_skipped_leader_is_not_restarted_as_the_primary():
+    acts = (Act(17.4, "freeze machine", LEADER, 45.0), Act(17.4, "cut store", "a", 50.0), Act(18.5, "pgctl restart", "b"))
+    tags = (("a", "nosync", True),)
+    plan = Plan(30.0, "", acts, Mode.QUORUM, 2, beside=(Mode.FAILSAFE, Mode.STRICT), tags=tags, first="c")
+    (ran, *_) = (each for each in play(plan, 67000916) if isinstance(each, Ran))
+    assert "b was skipped: it has become the leader meanwhile" in ran.output
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_switchover_in_a_standby_cluster_ends_when_the_new_streams_run(seed):
+    acts = (Act(3.0, "pgctl failover MEMBER", "b", 2.0), Act(4.0, "pgctl switchover", "c", 20.0))
+    plan = Plan(9.0, "", acts, Mode.STANDBY, after=0.0, tags=(("c", "replicatefrom", "b"),), first="a")
+    assert codes(play(plan, seed))[:2] == [("failover", 0), ("switchover", 0)]
+
+
 def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
     pending = Changes.pending
     monkeypatch.setattr(Changes, "failure", lambda changes: None)

@@ -120,12 +120,15 @@ def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started
     if not writes.work and latest.settings.standby_cluster is None and (started or not _had_no_standby_for_commits(before)):
         return writes.why
     in_service = _members_in_service(before)
+    # A new leader of a standby cluster does not end the former streams, so a member may still report one of those.
+    may_report_former_stream = latest.settings.standby_cluster is not None and latest.leader_name != before.leader_name
     reasons = [f"{name} does not report to the DCS" for name in started if latest.member(name) is None]
     for member in latest.members:
         is_awaited = member.name in started or (member.name in in_service and reading.has_answered(member.name))
         member_picture = reading.picture.members[member.name]
         should_stream = is_awaited and member.name != latest.leader_name and member_picture.expected.is_to_stream
-        if should_stream and not member_picture.streams:
+        is_in_doubt = may_report_former_stream and pictures.is_unknown_to_upstream(latest, member, reading.answer_by_name)
+        if should_stream and (is_in_doubt or not member_picture.streams):
             errors = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             reasons.append(f"{member.name} does not stream" + (f" ({errors[-1].message})" if errors else ""))
     return "; ".join(reasons) or None

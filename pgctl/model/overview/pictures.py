@@ -307,6 +307,14 @@ def _streams(cluster: Cluster, member: Member, answers: Answers, *, has_own_repl
     return False if upstream is not None and _knows_its_standbys(cluster, upstream) else None
 
 
+def is_unknown_to_upstream(cluster: Cluster, member: Member, answers: Answers) -> bool:
+    """Returns whether the member that a standby is to follow has listed its streams, and none goes to that standby."""
+    upstream = answers.get(expectations.upstream(cluster, member) or "")
+    if upstream is None or not _knows_its_standbys(cluster, upstream):
+        return False
+    return not _is_listed_as_streaming(cluster, member.name, {upstream.name: upstream})
+
+
 def _is_listed_as_streaming(cluster: Cluster, name: str, answers: Answers) -> bool:
     """Returns whether pg_stat_replication of any member shows a stream to the named one."""
     upstreams = (answer for answer in answers.values() if _knows_its_standbys(cluster, answer))
