@@ -3,7 +3,8 @@
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from pgctl.primitives.units import Instant
@@ -12,7 +13,9 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.writer import Writer
 
 
-def switchovers(cluster: Cluster, times: int) -> Sequence[float]:
+def switchovers(
+    cluster: Cluster, times: int, around_each: Callable[[], AbstractContextManager[object]] = nullcontext
+) -> Sequence[float]:
     """Two servers take turns, and no agent runs: the longest time without an acknowledged write, each time.
 
     The cluster is of no use afterwards.
@@ -26,7 +29,8 @@ def switchovers(cluster: Cluster, times: int) -> Sequence[float]:
             cluster.kill_agent(name)
             cluster.kill_fence(name)
         for _ in range(times):
-            gaps.append(_switch(cluster, writer, leader, standby))
+            with around_each():
+                gaps.append(_switch(cluster, writer, leader, standby))
             _follow(cluster, leader, standby)
             leader, standby = standby, leader
     return gaps
@@ -54,7 +58,7 @@ def _follow(cluster: Cluster, name: str, leader: str) -> None:
     (Path(data_dir) / "standby.signal").touch()
     login = f"host=127.0.0.1 port={plan.node(leader).port} user=replicator password={plan.passwords['replication']}"
     login += f" application_name={name}"
-    options = f"-c primary_conninfo='{login}' -c primary_slot_name="
+    options = f"-c primary_conninfo='{login}' -c primary_slot_name= -c synchronous_standby_names="
     start = [f"{plan.bin_dir}/pg_ctl", "-w", "-D", data_dir, "-l", f"{data_dir}/by-hand.log", "-o", options, "start"]
     subprocess.run(start, check=True, stdout=subprocess.DEVNULL)
     streaming = f"SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name = '{name}'"

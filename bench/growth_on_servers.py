@@ -15,10 +15,11 @@ from pathlib import Path
 
 import urllib3
 
-from bench import footprint, lab, large_cluster
+from bench import by_hand, footprint, lab, large_cluster
 from bench.large_cluster import LARGE, Counts, LargeCluster
 from bench.peer import table
 from bench.peer.table import Figure
+from tests.e2e import patroni_peer
 from tests.e2e.writer import Writer
 
 _SETTLING_S = 8.0
@@ -141,6 +142,19 @@ def _crash(cluster: LargeCluster) -> None:
     cluster.kill_server(cluster.wait_leader())
 
 
+def _pauses_of_others(cluster: LargeCluster, times: int) -> Figures:
+    """Yields the write downtimes under Patroni, if it is installed, and then that of a switchover without any agent.
+
+    Patroni's are measured only once, because the cluster takes long to recover from each.
+    """
+    if patroni_peer.program():
+        cluster.change_to_patroni()
+        for name, disturb in (("switchover", _switch_over), ("failover", _crash)):
+            yield next(_pause(cluster, f"Patroni's {name}", disturb, times=1))
+    pauses = by_hand.switchovers(cluster, times, cluster.idle_sessions)
+    yield "switchover by hand: downtime", Figure(statistics.median(pauses))
+
+
 def _measure(counts: Counts, times: int) -> Figures:
     with large_cluster.running(counts) as cluster:
         with cluster.idle_sessions():
@@ -150,12 +164,13 @@ def _measure(counts: Counts, times: int) -> Figures:
         yield "memory", _peak_memory(cluster)
         yield "agent's start", _start_of_agent(cluster)
         yield from _pause(cluster, "failover", _crash, times)
+        yield from _pauses_of_others(cluster, times)
 
 
 def _measure_aloud(label: str, counts: Counts, times: int) -> dict[str, Figure]:
     figures = {}
     for operation, figure in _measure(counts, times):
-        print(f"{label}: {operation}: {table.show([figure])}", file=sys.stderr, flush=True)
+        print(f"{time.strftime('%T')} {label}: {operation}: {table.show([figure])}", file=sys.stderr, flush=True)
         figures[operation] = figure
     return figures
 

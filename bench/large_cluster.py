@@ -1,16 +1,20 @@
 """A real cluster that is as large or as old as asked for, and takes little time and space to make.
 
-Three things are imitated. The kept WAL segments have only their headers. The former timelines are history files, on data
-that pg_resetwal has given a high timeline. The databases are rows of the catalog that share the files of one database.
+Four things are imitated. The kept WAL segments have only their headers. The former timelines are history files, on data
+that pg_resetwal has given a high timeline. The databases are rows of the catalog that share the files of one database. The
+backups are directories with the manifest of one real backup.
 """
 
+import signal
 import struct
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Self
+
+from urllib3.exceptions import HTTPError
 
 from bench import lab
 from pgctl.model.event_history import events, retention
@@ -19,6 +23,7 @@ from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql.wal import segments, waldump
+from tests.e2e import patroni_peer
 from tests.e2e.cluster import START, Cluster
 
 
@@ -37,9 +42,10 @@ class Counts(NamedTuple):
     events: int = 2
     files: int = 100
     """So many lie at the top of the data directory, and as many beside it."""
+    backups: int = 10
 
 
-LARGE = Counts(20_000, 1000, 1000, 1000, 10_000, 10_000, 500, 12, retention.MAX_EVENTS, 10_000)
+LARGE = Counts(20_000, 1000, 1000, 1000, 10_000, 10_000, 500, 20, retention.MAX_EVENTS, 10_000, 1000)
 
 _SEGMENT = 16 << 20
 _FIRST_OWN_SEGMENT = Lsn(0x10000 * _SEGMENT)
@@ -59,7 +65,7 @@ DO $$ BEGIN
 END $$"""
 
 
-def _settings(counts: Counts) -> dict[str, object]:
+def _settings(counts: Counts, backups: Path) -> dict[str, object]:
     parameters = {
         "archive_mode": "on",
         "archive_command": "/bin/true",
@@ -74,20 +80,23 @@ def _settings(counts: Counts) -> dict[str, object]:
     return {
         **lab.timing(30),
         "synchronous_mode": True,
-        "failover_on_crash": True,
+        "primary_start_timeout": 0,
         "slots": {f"feed{number:04}": {"type": "physical"} for number in range(counts.slots)},
-        "postgresql": {"use_pg_rewind": True, "parameters": parameters},
+        "postgresql": {"use_pg_rewind": True, "backup_directory": str(backups), "parameters": parameters},
     }
 
 
 class LargeCluster(Cluster):
-    """It replicates synchronously, archives its WAL, and fails over after a crash, as a cluster of `pgctl setup` does."""
+    """It replicates synchronously and archives its WAL, as a cluster of `pgctl setup` does. A crash causes a failover."""
 
     query_timeout = 600
 
     def __init__(self, directory: str, counts: Counts) -> None:
-        super().__init__(directory, nodes=counts.members, dcs="etcd3", settings=_settings(counts))
         self.counts = counts
+        self.runs_patroni = False
+        self._backups = Path(directory).with_name("backups")
+        self._backups.mkdir()
+        super().__init__(directory, nodes=counts.members, dcs="etcd3", settings=_settings(counts, self._backups))
 
     def data_dir(self, name: str) -> Path:
         return Path(self.plan.data_dir(self.plan.node(name)))
@@ -106,6 +115,7 @@ class LargeCluster(Cluster):
         for name in others:
             self.start_agent(name)
         self.wait_healthy(START)
+        self._add_backups(first)
         for name in others:
             self._add_timelines(name)
         for name in self.names:
@@ -114,6 +124,41 @@ class LargeCluster(Cluster):
         self._add_objects(first)
         self._add_events()
         return self
+
+    def start_agent(self, name: str) -> None:
+        if self.runs_patroni:
+            file = self.plan.agent_file(self.plan.node(name))
+            self.agents[name] = self._spawn([patroni_peer.program(), file], self.plan.log_file(name))
+        else:
+            super().start_agent(name)
+
+    def change_to_patroni(self) -> None:
+        """Lets Patroni take the running servers over."""
+        self.pgctl("pause", "--wait").check_returncode()
+        self.runs_patroni = True
+        for name in self.names:
+            self.signal_agent(name, signal.SIGTERM)
+            self.agents[name].wait(timeout=START)
+            self.start_agent(name)
+        self.wait("Patroni answers on all members", self._answer_all_agents, START)
+        self.wait_healthy(START)
+        self.pgctl("resume", "--wait").check_returncode()
+
+    def _answer_all_agents(self) -> bool:
+        with suppress(HTTPError):
+            return all(self.api_document(name, "/patroni")["state"] == "running" for name in self.names)
+        return False
+
+    def _add_backups(self, leader: str) -> None:
+        real = self._backups.with_name("real backup")
+        login = f"host=127.0.0.1 port={self.plan.node(leader).port} user=replicator"
+        copy = [f"{self.plan.bin_dir}/pg_basebackup", "-d", login, "-D", real, "-c", "fast", "-X", "none", "--no-sync"]
+        subprocess.run(copy, check=True, timeout=START, env={"PGPASSWORD": self.plan.passwords["replication"]})
+        for number in range(self.counts.backups):
+            directory = self._backups / f"{number:04}"
+            (directory / "global").mkdir(parents=True)
+            for name in ("backup_manifest", "backup_label", "global/pg_control"):
+                (directory / name).hardlink_to(real / name)
 
     def _add_timelines(self, name: str) -> None:
         """Writes the history files, as if each timeline had lasted for one segment."""
