@@ -77,6 +77,7 @@ class Databases(Collector):
         self._published_failed_trials = self._trials.failures
         self._last_full_round_key: object = None
         """The value of `_full_round_key` at the last full round."""
+        self._last_postmaster: object = None
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
         self._suspect_pages: deque[Page] = deque(maxlen=_MAX_VERIFIED_PAGES)
         self._damaged_pages: tuple[Page, ...] = ()
@@ -124,11 +125,17 @@ class Databases(Collector):
         return _HEALTHY_INTERVAL if self._is_healthy(view) and self._trials.may_skip_a_round else None
 
     def _request_trials(self, view: View, trigger: Trigger, instance: Instance) -> None:
-        """Widens this round if a client has asked for trials, the server has restarted, or a switchover is near."""
+        """Widens this round if a client has asked for trials, the server has restarted, or a full round is due.
+
+        What a restart changes, such as a library, shows in any database that uses it. A switchover often follows, and would
+        have to wait for a full round.
+        """
+        has_restarted = view.server.postmaster != self._last_postmaster
+        self._last_postmaster = view.server.postmaster
         if trigger is Trigger.FULL_REQUEST or _full_round_key(view) != self._last_full_round_key:
             self._last_full_round_key = _full_round_key(view)
             self._trials.request_all(instance.clock.now())
-        elif trigger is Trigger.ROUTINE_REQUEST:
+        elif trigger is Trigger.ROUTINE_REQUEST or has_restarted:
             self._trials.request_some()
 
     def _is_healthy(self, view: View) -> bool:
@@ -202,8 +209,8 @@ class Databases(Collector):
 
 
 def _full_round_key(view: View) -> object:
-    """Returns a value whose change calls for a trial of all databases: after a restart, or before a scheduled switchover."""
+    """Returns a value whose change calls for a trial of all databases: of other data, or before a scheduled switchover."""
     request = view.last_read.failover_request if view.last_read else None
     scheduled_at = request.scheduled_at if request else None
     is_switchover_near = scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER
-    return view.server.postmaster, is_switchover_near
+    return view.server.system_identifier, is_switchover_near

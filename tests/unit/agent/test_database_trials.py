@@ -1,12 +1,17 @@
 """A request has all databases tried, an idle round only a few, and one without a result never counts as passed."""
 
+from types import SimpleNamespace
+
 import pytest
 import urllib3
 
+from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.database_trials import DatabaseTrials
+from pgctl.agent.collectors.databases import Databases
 from pgctl.config.sections import PostgresSection
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server.observations import FailedTrial, Trial
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError
@@ -130,3 +135,18 @@ def test_the_api_refuses_a_candidate_with_untried_databases():
         agent.server.stop()
         agent.wakeup.close()
     assert answer.status == 412 and b"b has not tried 250 of its databases" in answer.data
+
+
+def test_a_restart_of_the_server_tries_all_databases_only_if_it_has_other_data(server):
+    databases = Databases(None, None, None)
+    databases._trials = server.runner
+
+    def round_after_start(pid, identifier):
+        state = ServerState(Phase.STANDBY, postmaster=Postmaster(pid, 1), system_identifier=identifier)
+        databases._request_trials(SimpleNamespace(server=state, last_read=None), Trigger.SCHEDULE, server.instance)
+        return len(server.round())
+
+    server.libraries = {"db200": ("postgis",)}
+    assert round_after_start(1, "7") == 300
+    assert round_after_start(2, "7") == 11 and "db200" in server.visited and not server.runner.untried
+    assert round_after_start(3, "8") == 300
