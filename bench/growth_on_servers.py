@@ -26,7 +26,7 @@ _SETTLING_S = 8.0
 """The collectors begin their first round some seconds after a start."""
 _CYCLES = 5
 _SAMPLE_EVERY_S = 0.01
-_COMMANDS = (("list",), ("status",), ("history",), ("doctor",), ("restart", "--pending", "--force"))
+_COMMANDS = (("list",), ("status",), ("history",), ("restart", "--pending", "--force"))
 
 Figures = Iterator[tuple[str, Figure]]
 
@@ -60,8 +60,10 @@ def _run(cluster: LargeCluster, *words: str) -> None:
 def _at_rest(cluster: LargeCluster, times: int) -> Figures:
     """Measures what changes nothing. A client commits, so that every cycle has news."""
     cycle_s = float(cluster.plan.dcs_settings["loop_wait"])
+    time.sleep(_SETTLING_S)
+    # This comes first, so that no database is new afterwards. An agent would skip the trials of an immediate repetition.
+    yield "`doctor`", _processor_time(cluster, lambda: _run(cluster, "doctor"), times=1)
     with Writer(cluster, pause=cycle_s / 4):
-        time.sleep(_SETTLING_S)
         for_all = _processor_time(cluster, lambda: time.sleep(cycle_s), _CYCLES)
     yield "cycle", Figure(for_all.value / len(cluster.names), "ms")
     url = f"http://127.0.0.1:{cluster.plan.node(cluster.wait_leader()).rest_port}/metrics"
@@ -114,11 +116,11 @@ def _sampled(cluster: LargeCluster) -> Iterator[list[tuple[float, float]]]:
 
 def _pause(cluster: LargeCluster, name: str, disturb: Callable[[LargeCluster], object], times: int) -> Figures:
     """Yields the median write downtime, and the processor time of all agents within it, which other load changes less."""
-    pauses, costs = [], []
+    pauses, costs, durations = [], [], []
     for _ in range(times):
         _synchronous_standby(cluster)
         with cluster.idle_sessions(), _sampled(cluster) as samples:
-            writer = lab.writing_through(cluster, lambda: disturb(cluster))
+            writer = lab.writing_through(cluster, lambda: durations.append(_seconds_of(disturb, cluster)))
         if lost := writer.lost():
             sys.exit(f"{len(lost)} acknowledged writes were lost")
         commits = pairwise(write.at for write in writer.acknowledged)
@@ -128,6 +130,14 @@ def _pause(cluster: LargeCluster, name: str, disturb: Callable[[LargeCluster], o
         costs.append(after - before)
     yield f"{name}: downtime", Figure(statistics.median(pauses))
     yield name, Figure(statistics.median(costs), "ms")
+    if disturb is _switch_over:
+        yield f"{name}: whole command", Figure(statistics.median(durations))
+
+
+def _seconds_of(action: Callable[[LargeCluster], object], cluster: LargeCluster) -> float:
+    began = time.monotonic()
+    action(cluster)
+    return time.monotonic() - began
 
 
 def _switch_over(cluster: LargeCluster) -> None:
