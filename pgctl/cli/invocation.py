@@ -105,8 +105,11 @@ def _last_reading(context: CommandContext) -> Cluster | None:
     announcement = context.outbox.announcement
     if announcement is None or announcement.cluster is None or not context.outbox.has_sent:
         return None
+    # A DCS that hangs may already have kept the command beyond --timeout.
+    overrun = max(0.0, -context.seconds_until_timeout())
+    budget = Seconds(max(_LAST_READING_TIMEOUT - overrun, _LAST_READING_TIMEOUT / 2))
     try:
-        return context.store(announcement.cluster.scope).read(budget=_LAST_READING_TIMEOUT)
+        return context.store(announcement.cluster.scope).read(budget=budget)
     except (PgctlError, KeyboardInterrupt):
         return None
 
