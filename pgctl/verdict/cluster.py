@@ -117,7 +117,7 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         elif _lacks_standby_to_try_changes(cluster):
             remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
         elif idle := [member.name for member in due if _cannot_replay_limit(reading, member)]:
-            remedy = f"if {show_list(idle)} streams again, run `{remedy}`"
+            remedy = f"if WAL reaches {show_list(idle)} again, run `{remedy}`"
         elif all(_may_await_delayed_limit(reading, member) for member in due):
             remedy = f"if a standby is delayed, wait until it has replayed the primary's restart, and then run `{remedy}`"
         yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
@@ -129,7 +129,8 @@ def _is_silent(reading: Reading, name: str) -> bool:
 
 def _cannot_replay_limit(reading: Reading, member: Member) -> bool:
     """Returns whether a standby must first replay a lowered limit, and lacks the stream that would bring it."""
-    return member.name in reading.picture.lacking_stream and restarts.are_all_blocked(member.pending_restart_reason)
+    gets_no_wal = member.name in reading.picture.without_wal(among=reading.picture.members)
+    return gets_no_wal and restarts.are_all_blocked(member.pending_restart_reason)
 
 
 def _may_await_delayed_limit(reading: Reading, member: Member) -> bool:

@@ -117,6 +117,11 @@ class Picture(NamedTuple):
             chain += [follower for follower in followers if follower not in chain]
         return sorted(chain[1:])
 
+    def without_wal(self, among: Collection[str]) -> set[str]:
+        """Returns those of these standbys that get no WAL, not even from an archive, and all that stream from them."""
+        idle = [name for name in self.lacking_stream if name in among and not self.members[name].member.replication_state]
+        return {*idle, *(dependent for name in idle for dependent in self.dependents(name))}
+
     def may_be_delayed(self, answer: PeerStatus) -> bool:
         """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL to replay."""
         standby = self.members[answer.name]

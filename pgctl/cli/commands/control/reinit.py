@@ -169,10 +169,9 @@ def _propose(
 def _require_streaming_upstreams(picture: Picture, members: Sequence[Member]) -> None:
     """Raises RequestRefused if a clone could not stream, because the standby that it is to follow receives no WAL."""
     names = {member.name for member in members}
-    lacking_stream = (picture.members[name].member for name in picture.lacking_stream)
-    idle = {member.name for member in lacking_stream if member.relays_wal and not member.replication_state}
+    idle = picture.without_wal(among=picture.members.keys() - names)
     for standby in picture.standbys:
-        if standby.name in names and standby.upstream in idle - names:
+        if standby.name in names and standby.upstream in idle:
             raise RequestRefused(
                 f"a clone on {standby.name} could not stream, so nothing was changed",
                 detail=f"it follows {standby.upstream}, which receives no WAL",

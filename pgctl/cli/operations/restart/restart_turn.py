@@ -300,9 +300,9 @@ class RestartServer(Step[Turn]):
         # held back, or because the leader still has the higher limits.
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        gets_no_wal = member.name in self.broken and not member.replication_state
+        gets_no_wal = member.name in seen.picture.without_wal(among=self.broken)
         if gets_no_wal and self.options.pending and restarts.are_all_blocked(member.pending_restart_reason):
-            return Turn.skipped(member.name, "it does not stream, so it cannot replay the leader's lowered limits")
+            return Turn.skipped(member.name, "it gets no WAL, so it cannot replay the leader's lowered limits")
         if self._has_yet_to_replay_limits(seen, cluster, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             if seen.picture.may_be_delayed(seen.answer(member.name)):
