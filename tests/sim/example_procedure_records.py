@@ -139,7 +139,12 @@ _VIOLATING_EVENTS = (
     (consent.COVERED, STOPS_B, ran("stop", **SAID_YES)),
     (
         consent.COVERED,
-        ran("promote-cluster", before=STANDBY_CLUSTER, announcement=Announcement("", ("The remote primary has stopped",))),
+        ran(
+            "promote-cluster",
+            before=STANDBY_CLUSTER,
+            announcement=Announcement("", ("The remote primary has stopped",)),
+            requests=(TO_B,),
+        ),
     ),
     (endings.NAMED, ran("restart b", code=1), ARRIVES_LATE),
     (endings.NAMED, ran("restart", code=4, output="requested, and may still happen: the restart of c"), ARRIVES_LATE),
