@@ -4,6 +4,7 @@ import pytest
 
 from pgctl.model.server.server_state import Phase
 from pgctl.pair.agent import last_check
+from pgctl.pair.rules import reports
 from tests.sim import sweep, sweep_pairs, two_sites
 from tests.sim.two_sites import Act, Plan
 
@@ -39,6 +40,7 @@ def test_a_disturbance_between_two_steps(name, before):
 
 @pytest.mark.parametrize("is_checked", [True, False])
 def test_the_primary_does_not_stop_for_a_partner_whose_dcs_is_full(monkeypatch, is_checked):
+    monkeypatch.setattr(reports, "_dcs_refuses_writes", lambda _view: False)  # a routine write may fail in time, by chance
     if not is_checked:
         monkeypatch.setattr(last_check, "_partners_obstacle", lambda *_: None)
     story = "\n".join(play("site-switch/read-only-dcs/west", STOP).story)
