@@ -45,7 +45,7 @@ class Counts(NamedTuple):
     backups: int = 10
 
 
-LARGE = Counts(20_000, 1000, 1000, 1000, 10_000, 10_000, 500, 10, retention.MAX_EVENTS, 10_000, 1000)
+LARGE = Counts(20_000, 1000, 1000, 1000, 10_000, 10_000, 500, 12, retention.MAX_EVENTS, 10_000, 1000)
 
 _SEGMENT = 16 << 20
 _FIRST_OWN_SEGMENT = Lsn(0x10000 * _SEGMENT)
