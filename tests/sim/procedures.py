@@ -326,11 +326,12 @@ class Procedures:
             runs = [self._run(words) for words in fixes]
             self._let_agents_report()
             again = self._run(failed.words)
-            has_other_reasons = "; " in errors[0]
-            is_repeated = again.code != 0 and errors[0] in again.output and not has_other_reasons
+            problem = _problem_of_advice(errors)
+            has_other_reasons = "; " in problem
+            is_repeated = again.code != 0 and problem in again.output and not has_other_reasons
             is_gone = not is_repeated and not any(each.code for each in runs)
             outputs = tuple(each.output for each in runs)
-            self._world.note(AdviceFollowed(self._world.now, failed.began, errors[0], " ".join(errors), is_gone, outputs))
+            self._world.note(AdviceFollowed(self._world.now, failed.began, problem, " ".join(errors), is_gone, outputs))
 
     def _follow_findings(self) -> None:
         followed = set()
@@ -373,6 +374,16 @@ def fixes_in(advice: str) -> list[tuple[str, ...]]:
             if all(map(_is_simulated, commands)):
                 return commands
     return []
+
+
+def _problem_of_advice(lines: Sequence[str]) -> str:
+    """Returns the error or warning that names the first fix, or whose hint does. An earlier warning has another subject."""
+    problem = lines[0]
+    for line in lines:
+        problem = problem if line.startswith("hint:") else line
+        if fixes_in(line):
+            break
+    return problem
 
 
 def advice_in(ran: Ran) -> list[tuple[str, ...]]:

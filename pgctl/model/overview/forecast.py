@@ -25,6 +25,8 @@ from pgctl.primitives.units import show_bytes, show_duration, show_list
 
 _NOTABLE_WAL = 1024**2
 """A candidate's replay is listed as a step of its own from this many bytes on."""
+_WAL_ON_ITS_WAY = 128 * 1024
+"""A walsender sends up to so many bytes at once, so the lag of a sound stream varies by that. Source: MAX_SEND_SIZE."""
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
 
@@ -131,7 +133,7 @@ def _wal_costs_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus],
         return (Cost("the loss of an unknown amount of WAL"),)
     lag = _lag(cluster, statuses, candidate)
     lost_bytes = lag.receive or lag.at_least or 0
-    margin = lost_bytes + lsns.WAL_PAGE if cluster.leader is not None else 0
+    margin = lost_bytes + _WAL_ON_ITS_WAY if cluster.leader is not None else 0
     return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)
 
 

@@ -145,7 +145,7 @@ def test_a_yes_does_not_cover_what_has_changed_since(prod, words, before, change
     ("words", "change"),
     [
         ("switchover b", c_falls_behind),
-        ("failover b", lambda prod: prod.member("b", lag=4096)),
+        ("failover b", lambda prod: prod.member("b", lag=100 * 1024)),
         ("restart c", b_takes_over),
         ("reinit b", c_falls_behind),
         ("reload", b_takes_over),
