@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pgctl.ha import decide, irreversible, readings, update_memory
+from pgctl.ha.actions import reconcile
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import succession, superseded, vote
 from pgctl.ha.failover.superseded import UnansweredWrite
@@ -29,6 +30,7 @@ from pgctl.ha.types.effects import (
     EffectOutcome,
     HoldLease,
     KeepLeaderRecord,
+    PublishMember,
     ReadClock,
     ReadCluster,
     ReadJobOwnership,
@@ -98,6 +100,9 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
         if answer.outcome is not EffectOutcome.APPLIED:
             if (unmarking := yielding.undo(decision.effects[: index + 1], answer)) is not None:
                 yield unmarking
+            if _may_leave_key_outdated(view, decision.effects[: index + 1], answer):
+                for publication in reconcile.publish_member(view):
+                    yield publication
             memory = _memory_after_failure(view, decision, index, answer)
             return CycleResult(view, replace(decision, memory=memory), answer)
     if (new_record := leader_records.update(view, decision)) is not None:
@@ -188,6 +193,16 @@ def _refresh_lease(view: View) -> _Reading:
         return view
     deadline = yield ReadLeaseDeadline()
     return replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, deadline)))
+
+
+def _may_leave_key_outdated(view: View, tried: reconcile.Effects, answer: Answer) -> bool:
+    """Returns whether a rejection has ended the effects before any wrote the member key.
+
+    The same may happen in every cycle, as while a disk hangs. The key would then show an old state for all that time.
+    """
+    has_key = was_read(view) and view.cluster.member(view.me) is not None
+    was_published = any(isinstance(effect, PublishMember) for effect in tried)
+    return answer.outcome is EffectOutcome.REJECTED and has_key and not was_published
 
 
 def _memory_after_failure(view: View, decision: Decision, failed_index: int, answer: Answer) -> Memory:

@@ -36,7 +36,9 @@ def test_no_suspicion_true_or_false_breaks_an_invariant(seed):
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [65000130, 66000040, 67000204, 67000386, 67000529, 67000601, 67000732, 67000844])
+@pytest.mark.parametrize(
+    "seed", [65000130, 66000040, 67000204, 67000386, 67000529, 67000601, 67000732, 67000844, 68000283, 68000457]
+)
 def test_a_seed_that_once_broke_an_invariant_keeps_them(seed):
     assert not simulate.play((seed, Mode.SWARM, (), swarm.QUESTIONS))[0]
 

@@ -12,8 +12,12 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import (
     APPLIED,
+    Answer,
     AskMembers,
     AskPeers,
+    EffectOutcome,
+    HoldLease,
+    PublishMember,
     ReadClock,
     ReadCluster,
     ReadLeaseDeadline,
@@ -109,3 +113,16 @@ def test_an_attached_voter_is_asked_again_after_the_former_primary_has_answered(
             is_question = isinstance(request, AskPeers)
             request = steps.send(peers_answers.pop(0) if is_question else answers.get(type(request), APPLIED))
     assert (end.value.value.decision.rule, peers_answers) == (rule, [])
+
+
+@pytest.mark.parametrize(("outcome", "last"), [(EffectOutcome.REJECTED, PublishMember), (EffectOutcome.UNKNOWN, HoldLease)])
+def test_a_member_that_is_refused_the_lock_keeps_its_key_current(outcome, last) -> None:
+    view = seen(READ, STOPPED_PRIMARY_AND_ATTACHED_VOTER)
+    answers = {ReadCluster: view.cluster, ReadServer: view.server, ReadClock: view.now, AskPeers: view.peers}
+    answers[HoldLease] = Answer(outcome, "the disk hangs")
+    steps = cycle(View(view.now, view.wall, view.host, memory=view.memory), CORE)
+    request = next(steps)
+    with suppress(StopIteration):
+        while True:
+            request = steps.send(answers.get(type(request), APPLIED))
+    assert isinstance(request, last)
