@@ -49,6 +49,7 @@ class StoreFile:
         self._connection_lock = threading.RLock()
         """Reentrant, because Ctrl-C may leave it held by the thread that then closes the file."""
         self._connection: sqlite3.Connection | None = None
+        self._is_closed = False
         self._opened_inode: tuple[int, int] | None = None
         """The device and inode of the file that was last opened. If the path has others now, the file was replaced."""
 
@@ -86,8 +87,9 @@ class StoreFile:
             self._commit(connection)
 
     def close(self) -> None:
-        """Closes the file after any running transaction. May be called twice."""
+        """Closes the file after any running transaction, and again after each that comes late. May be called twice."""
         with self._connection_lock:
+            self._is_closed = True
             self._disconnect()
 
     @contextlib.contextmanager
@@ -97,6 +99,8 @@ class StoreFile:
         try:
             yield
         finally:
+            if self._is_closed:
+                self._disconnect()
             self._connection_lock.release()
 
     @contextlib.contextmanager

@@ -1,6 +1,5 @@
 """The SQLite store where files go wrong, and between a root command line and agents of another user."""
 
-import errno
 import gc
 import os
 import signal
@@ -321,24 +320,26 @@ def test_what_root_writes_the_owner_can_open() -> None:
         since = root.snapshot(budget=SOON).revision
         owners = {path.name: path.stat().st_uid for path in directory.iterdir()}
         assert set(owners.values()) == {65534} and {"store", "store-wal", "store-shm"} <= set(owners)
-        assert _as_nobody(directory / "store") == 0
+        subprocess.run([sys.executable, "-c", WRITE_AS_NOBODY, directory / "store"], check=True, timeout=60)
         with watching(root, since) as heard:
             assert heard.get(timeout=60) == {"sync"}
             assert root.snapshot(budget=SOON).items["sync"].value == "1"
 
 
-def _as_nobody(path: Path) -> int:
-    """Writes a key as another user, in a child that shares nothing but the file; its exit code."""
-    child = os.fork()
-    if child == 0:
-        code = 1
-        try:
-            os.setgroups([])
-            os.setgid(65534)
-            os.setuid(65534)
-            store = opened(path)
-            assert store.snapshot(budget=SOON).items["config"].value == "1"
-            code = 0 if isinstance(store.put("sync", "1", budget=SOON), Applied) else errno.EIO
-        finally:
-            os._exit(code)
-    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+WRITE_AS_NOBODY = """
+import os, pathlib, sys
+from tests.unit.dcs.test_dcs_sqlite import SOON, Applied, opened
+os.setgroups([])
+os.setgid(65534)
+os.setuid(65534)
+store = opened(pathlib.Path(sys.argv[1]))
+assert store.snapshot(budget=SOON).items["config"].value == "1"
+assert isinstance(store.put("sync", "1", budget=SOON), Applied)
+"""
+
+
+def test_a_write_that_outlives_the_store_leaves_nothing_open(tmp_path: Path) -> None:
+    store = opened(tmp_path / "store")
+    store.close()
+    store.put("config", "1", budget=SOON)
+    assert not (tmp_path / "store-wal").exists()  # SQLite removes it with the last connection
