@@ -1,6 +1,6 @@
-"""Makes the system calls that Python lacks if it was built for an old C library, as that of conda-forge is.
+"""Makes the system calls that Python lacks, always or if it was built for an old C library, as that of conda-forge is.
 
-The fence process imports this module, so it imports nothing of pgctl, and ctypes only on such a Python.
+The fence process imports this module, so it imports nothing of pgctl, and ctypes only for such a call.
 """
 
 import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
@@ -45,6 +45,17 @@ def syncfs(directory: str) -> None:
         _call("syncfs", descriptor)
     finally:
         os.close(descriptor)
+
+
+def watch_directory(directory: bytes, events: int) -> int:
+    """Returns a descriptor from which these inotify events of the directory are read without waiting. Raises OSError."""
+    descriptor = _call("inotify_init1", os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        _call("inotify_add_watch", descriptor, directory, events)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
 
 
 def allow_own_user() -> None:

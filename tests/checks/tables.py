@@ -118,6 +118,7 @@ RESTRICTED = (
             "primitives/http_connection.py",
             "postgresql/process/postmasters.py",
             "postgresql/sql/connection.py",
+            "postgresql/wal/listing.py",
             "primitives/threads.py",
             "primitives/tls_files.py",
         ),

@@ -20,13 +20,15 @@ from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.notes import NotesReader
 from pgctl.postgresql.sql import queries
-from pgctl.postgresql.wal import archive_backlog, resets, timeline_history
+from pgctl.postgresql.wal import archive_backlog, listing, resets, timeline_history
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, is_in_future
 
 log = logging.getLogger(__name__)
 
 _MIN_TIME_TO_RECORD = Seconds(0.5)
+_LIST_WAL_EVERY = Seconds(60.0)
+"""So a long listing of pg_wal is at hand when writes wait, and few of its changes are queued."""
 
 Completion = Callable[[ServerState, Path], ServerState]
 """Adds what a feature reads from the data directory to the state. It runs in every cycle."""
@@ -48,6 +50,7 @@ class StateReader:
         """The last postmaster whose parameters were recorded."""
         self._postmaster_checked_for_reset: Postmaster | None = None
         """The last postmaster whose WAL was checked for a run of pg_resetwal, which is recorded once for each start."""
+        self._list_wal_at = Instant(0)
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """Returns the server's state within `budget`. It never raises for a sick server: `problem` says what is wrong."""
@@ -67,6 +70,9 @@ class StateReader:
             if probed.postmaster != self._postmaster_checked_for_reset:
                 resets.record_position(instance)
                 self._postmaster_checked_for_reset = probed.postmaster
+            if instance.clock.now() >= self._list_wal_at:
+                self._list_wal_at = instance.after(_LIST_WAL_EVERY)
+                listing.read(instance)
         state = self._with_files_and_notes(instance, self._with_archive_failure(instance, probed))
         for complete in self._completions:
             state = complete(state, data_dir)

@@ -1,29 +1,26 @@
-"""Lists pg_wal, and keeps a long listing for as long as the directory has not changed.
+"""Lists pg_wal. A long listing is made once, and then kept up to date with the changes that the kernel reports.
 
 A change of primary asks for the names some twenty times while writes wait, and a slot may keep many thousands of segments.
-
-Each change of a directory's entries sets its ctime, but two changes within one tick of the file system's clock get the same
-time. So a listing is kept only if it began more than a tick after that ctime was first seen. No later change can then
-get it, whatever this host's own clock says.
 """
 
 import os
 import re
-from functools import lru_cache
+import threading
+from bisect import bisect_left
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives.units import Instant
+from pgctl.primitives.directory_changes import DirectoryChanges
+
+T = TypeVar("T", str, int)
 
 SEGMENT_NAME = re.compile(r"[0-9A-F]{24}")
 _HISTORY_NAME = re.compile(r"[0-9A-F]{8}\.history")
 LONG = 1000
-"""Fewer segments than this are listed in about a millisecond, so such a listing is never kept."""
-_TICK = 0.1
-"""Linux advances the clock of files at least every 10 ms, but in a virtual machine some of those ticks may come late."""
-_TICK_OF_WHOLE_SECONDS = 2.1
-"""The same for a file system whose times have no fractions."""
+"""Fewer names than this are listed in about a millisecond, so such a listing is never kept."""
 
 
 class Listing(NamedTuple):
@@ -34,30 +31,76 @@ class Listing(NamedTuple):
     """The timelines that have a history file."""
 
 
-_kept: dict[tuple[Path, int, int], tuple[Instant, Listing | None]] = {}
-"""For the directory's last path, inode and ctime: when they were first seen, and a listing that can be relied on."""
+class _Lister:
+    """This keeps the listing of one directory. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._identity: tuple[int, int] | None = None
+        """These are the device and the inode of the directory whose `_changes` are followed."""
+        self._changes: DirectoryChanges | None = None
+        self._listing = Listing()
+
+    def read(self, directory: Path) -> Listing:
+        """Raises OSError."""
+        status = directory.stat()
+        identity = (status.st_dev, status.st_ino)
+        with self._lock:
+            is_followed = self._identity == identity
+            if is_followed and self._changes is not None and (changes := self._changes.take()) is not None:
+                self._listing = _with_changes(self._listing, changes)
+                return self._listing
+            self._stop_following()
+        names = os.listdir(directory)
+        if len(names) >= LONG:
+            with self._lock, suppress(OSError):  # if the directory cannot be watched, each call lists it
+                self._stop_following()
+                self._changes = DirectoryChanges(directory)
+                self._listing = _sort(os.listdir(directory))  # again, so that no change falls between the two
+                self._identity = identity
+                return self._listing
+        return _sort(names)
+
+    def _stop_following(self) -> None:
+        self._identity = None
+        if self._changes is not None:
+            self._changes.close()
+            self._changes = None
+
+
+_LISTER = _Lister()
 
 
 def read(instance: Instance) -> Listing:
     """Returns the segments and history files in pg_wal. There are none if it cannot be read."""
-    try:
-        status = instance.wal_dir.stat()
-        stamp = (instance.wal_dir, status.st_ino, status.st_ctime_ns)
-        now = instance.clock.now()
-        first_seen_at, kept = _kept.get(stamp, (now, None))
-        if kept is not None:
-            return kept
-        listing = _sort(tuple(os.listdir(instance.wal_dir)))
-    except OSError:
-        return Listing()
-    tick = _TICK if status.st_ctime_ns % 1_000_000_000 else _TICK_OF_WHOLE_SECONDS
-    may_be_kept = now - first_seen_at > tick and len(listing.segments) >= LONG
-    _kept.clear()
-    _kept[stamp] = (first_seen_at, listing if may_be_kept else None)
-    return listing
+    with suppress(OSError):
+        return _LISTER.read(instance.wal_dir)
+    return Listing()
 
 
-@lru_cache(maxsize=1)  # the listing that can be kept usually has the same names as the one before
-def _sort(names: tuple[str, ...]) -> Listing:
+def _sort(names: Collection[str]) -> Listing:
     histories = (int(name[:8], 16) for name in filter(_HISTORY_NAME.fullmatch, names))
     return Listing(tuple(sorted(filter(SEGMENT_NAME.fullmatch, names))), tuple(sorted(histories)))
+
+
+def _with_changes(listing: Listing, changes: Mapping[str, bool]) -> Listing:
+    """Returns the listing after these changes, some of which it may show already."""
+    added = _sort([name for name, exists in changes.items() if exists])
+    changed = _sort(changes)
+    return Listing(
+        _replaced(listing.segments, changed.segments, added.segments),
+        _replaced(listing.histories, changed.histories, added.histories),
+    )
+
+
+def _replaced(ascending: tuple[T, ...], removed: tuple[T, ...], added: tuple[T, ...]) -> tuple[T, ...]:
+    if not removed:
+        return ascending
+    items = list(ascending)
+    for item in removed:
+        index = bisect_left(items, item)
+        if items[index : index + 1] == [item]:
+            del items[index]
+    for item in added:
+        items.insert(bisect_left(items, item), item)
+    return tuple(items)

@@ -43,7 +43,7 @@ def of_timeline(sorted_names: Sequence[str], timeline: int) -> Sequence[str]:
 
 
 def _first_after(sorted_names: Sequence[str], timeline: int) -> int:
-    return bisect_left(sorted_names, timeline + 1, key=lambda name: int(name[:8], 16))
+    return bisect_left(sorted_names, f"{timeline:08X}G")  # no name has a digit beyond F
 
 
 def size(instance: Instance) -> int:
@@ -92,7 +92,17 @@ def start_of(name: str, size: int) -> Lsn:
 
 def timelines_with(instance: Instance, ending: str) -> list[int]:
     """Returns the timelines that have the segment with this suffix here, in ascending order."""
-    return [int(name[:8], 16) for name in names(instance) if name.endswith(ending)]
+    all_names = names(instance)
+    timelines = []
+    first = 0
+    while first < len(all_names):  # two binary searches for each timeline that has segments
+        timeline = int(all_names[first][:8], 16)
+        wanted = f"{timeline:08X}{ending}"
+        index = bisect_left(all_names, wanted, first)
+        if wanted in all_names[index : index + 1]:
+            timelines.append(timeline)
+        first = _first_after(all_names, timeline)
+    return timelines
 
 
 def newest_timeline(instance: Instance) -> int | None:

@@ -1,9 +1,13 @@
 """What a promotion, a crash and a cycle do with files and sessions does not grow with the cluster's age or size."""
 
+import errno
 import os
-from dataclasses import replace
+import random
+import shutil
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,8 +22,7 @@ from pgctl.postgresql.process import os_processes
 from pgctl.postgresql.process.os_processes import Process
 from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.wal import cluster_timelines, listing, reserved_timelines, segments
-from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.units import Seconds
+from pgctl.primitives import linux
 
 SEGMENT = 1 << 20
 HISTORY = TimelineHistory(100, tuple(Switch(number, Lsn(number), "a promotion") for number in range(1, 100)))
@@ -76,26 +79,62 @@ def test_the_last_write_before_a_crash_is_looked_for_from_the_last_checkpoint_on
     assert sum(segments.is_name(path.name) for path in looked_at) == 2
 
 
-def test_a_long_listing_is_kept_until_the_directory_changes(old, monkeypatch):
+@pytest.fixture
+def followed(old, monkeypatch):
+    """The same server, whose listing of pg_wal is kept."""
     monkeypatch.setattr(listing, "LONG", 300)
-    old = replace(old, clock=SystemClock())
-    listed = noted_calls(monkeypatch, os, "listdir")
     assert segments.newest_timeline(old) == 100
-    old.clock.sleep(Seconds(0.11))  # a tick of the file system's clock
-    assert [segments.timeline_at(old, END) for _ in range(10)] == [100] * 10
-    assert len(listed) == 2
-    (old.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
-    assert segments.newest_timeline(old) == 101
+    return old
 
 
-def test_a_change_within_one_tick_of_the_file_systems_clock_is_seen(old, monkeypatch):
+def as_listed_anew(instance):
+    names = sorted(path.name for path in instance.wal_dir.iterdir())
+    histories = (int(name[:8], 16) for name in names if name.endswith(".history"))
+    return tuple(filter(segments.is_name, names)), tuple(histories)
+
+
+def test_a_long_listing_follows_every_change_without_being_made_again(followed, monkeypatch):
+    draw = random.Random(1)
+    names = [*listing.read(followed).segments[-5:], segments.name_of(101, END, SEGMENT), "00000065.history", "xlogtemp.7"]
+    for _ in range(200):
+        for _ in range(draw.randrange(4)):
+            path, other = (followed.wal_dir / draw.choice(names) for _ in range(2))
+            with suppress(FileNotFoundError, FileExistsError):
+                draw.choice([path.touch, path.unlink, partial(path.rename, other), partial(path.hardlink_to, other)])()
+        expected = as_listed_anew(followed)
+        with monkeypatch.context() as patches:
+            patches.delattr(os, "listdir")
+            assert listing.read(followed) == expected
+
+
+@pytest.mark.parametrize("remove", [shutil.rmtree, lambda path: path.rename(path.with_name("former"))])
+def test_a_listing_is_not_that_of_a_former_directory(followed, remove):
+    remove(followed.wal_dir)
+    followed.wal_dir.mkdir()
+    (followed.wal_dir / segments.name_of(7, END, SEGMENT)).touch()
+    assert listing.read(followed) == as_listed_anew(followed)
+
+
+def test_a_listing_is_made_again_after_more_changes_than_the_kernel_queues(followed):
+    here, there = followed.wal_dir / "00000064.history", followed.wal_dir / "elsewhere"
+    for _ in range(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text()) // 4 + 1):
+        here.rename(there).rename(here)
+    (followed.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
+    assert segments.newest_timeline(followed) == 101
+
+
+def test_a_long_directory_is_listed_each_time_if_it_cannot_be_watched(old, monkeypatch):
     monkeypatch.setattr(listing, "LONG", 300)
-    status = old.wal_dir.stat()
-    monkeypatch.setattr(Path, "stat", lambda path: status)
-    old = replace(old, clock=SimpleNamespace(now=lambda: 1.0))
-    assert [segments.newest_timeline(old) for _ in range(3)] == [100] * 3
+    monkeypatch.setattr(linux, "watch_directory", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+    assert segments.newest_timeline(old) == 100
     (old.wal_dir / segments.name_of(101, END, SEGMENT)).touch()
     assert segments.newest_timeline(old) == 101
+
+
+def test_the_timelines_of_a_segment_are_found_among_those_of_others(old):
+    for timeline, lsn in ((3, END), (4, END - SEGMENT), (101, END), (101, END + SEGMENT), (102, END + SEGMENT)):
+        (old.wal_dir / segments.name_of(timeline, lsn, SEGMENT)).touch()
+    assert segments.timelines_with(old, segments.suffix(END, SEGMENT)) == [3, 100, 101]
 
 
 def test_the_end_of_the_files_is_found_without_a_list_of_all(old, monkeypatch):
