@@ -136,16 +136,22 @@ def _hold(instance: Instance, history: TimelineHistory, limit: float = math.inf)
     try:
         held: list[str] = []
         before = ""
-        held_earlier = set(read(instance.data_dir).held)
+        still_held: tuple[str, ...] = ()
+        earlier = read(instance.data_dir)
+        held_earlier = set(earlier.held)
         for count, name in enumerate(inherited_segments(history, segments.size(instance))):
-            # The limit must not drop what is held since an earlier promotion.
+            # The limit must not drop what is held since an earlier promotion. Those segments need no work, however many.
+            if count >= limit and name in held_earlier:
+                still_held = earlier.held[: earlier.held.index(name) + 1]
+                before = earlier.before
+                break
             if (count >= limit and not held_earlier) or not (instance.wal_dir / name).exists():
                 before = name
                 break
             # A segment marked `ready` is left to the archiver, unless a checkpoint has set that mark while it was held.
             if name in held_earlier or not status_file(instance, name, "ready").exists():
                 held.append(name)
-        write(instance.data_dir, Backlog(history.timeline, held=tuple(reversed(held)), before=before))
+        write(instance.data_dir, Backlog(history.timeline, held=(*still_held, *reversed(held)), before=before))
         remove_marks(instance, held, "done")
     except (ServerError, OSError) as error:
         log.warning("WAL that the former primary has not archived may never be: %s", error)

@@ -186,3 +186,19 @@ def test_writes_wait_for_no_more_work_however_many_segments_are_kept(tmp_path, m
     server.rounds()
     assert server.archived == server.marked("done") == list(range(1, kept))
     assert len(synced) < kept / 20
+
+
+def test_a_second_promotion_keeps_what_the_first_has_held_without_looking_at_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(archive_backlog, "HELD_BEFORE_PROMOTION", 2)
+    server = Promoted(tmp_path, REFUSES)
+    first = archive_backlog.read(server.instance.data_dir)
+    for number in range(10, 14):
+        (server.wal / name(number, 2)).write_bytes(b"x" * SIZE)
+    looked_at = []
+    exists = Path.exists
+    monkeypatch.setattr(Path, "exists", lambda path: looked_at.append(path.name[:24]) or exists(path))
+
+    archive_backlog.hold_before_promotion(server.instance, 3, 13 * SIZE + 40)
+    later = tuple(name(number, 2) for number in range(9, 13))
+    assert archive_backlog.read(server.instance.data_dir) == first._replace(timeline=3, held=first.held + later)
+    assert first.held and not set(first.held) & set(looked_at)
