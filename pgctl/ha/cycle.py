@@ -100,9 +100,8 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
         if answer.outcome is not EffectOutcome.APPLIED:
             if (unmarking := yielding.undo(decision.effects[: index + 1], answer)) is not None:
                 yield unmarking
-            if _may_leave_key_outdated(view, decision.effects[: index + 1], answer):
-                for publication in reconcile.publish_member(view):
-                    yield publication
+            if (publication := _skipped_publication(view, decision.effects[: index + 1], answer)) is not None:
+                yield publication
             memory = _memory_after_failure(view, decision, index, answer)
             return CycleResult(view, replace(decision, memory=memory), answer)
     if (new_record := leader_records.update(view, decision)) is not None:
@@ -195,14 +194,15 @@ def _refresh_lease(view: View) -> _Reading:
     return replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, deadline)))
 
 
-def _may_leave_key_outdated(view: View, tried: reconcile.Effects, answer: Answer) -> bool:
-    """Returns whether a rejection has ended the effects before any wrote the member key.
+def _skipped_publication(view: View, tried: reconcile.Effects, answer: Answer) -> Request[Answer] | None:
+    """Returns the write of an outdated member key, if a rejection has ended the effects before any wrote it.
 
     The same may happen in every cycle, as while a disk hangs. The key would then show an old state for all that time.
     """
     has_key = was_read(view) and view.cluster.member(view.me) is not None
     was_published = any(isinstance(effect, PublishMember) for effect in tried)
-    return answer.outcome is EffectOutcome.REJECTED and has_key and not was_published
+    is_due = answer.outcome is EffectOutcome.REJECTED and has_key and not was_published
+    return next(iter(reconcile.publish_member(view)), None) if is_due else None
 
 
 def _memory_after_failure(view: View, decision: Decision, failed_index: int, answer: Answer) -> Memory:

@@ -5,11 +5,13 @@ import select
 import sys
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from pgctl.ha.slots import slot_changes
 from pgctl.model.server.server_state import Phase
 from tests.unit.sized_cluster import END, SOON, Size, agent_of, command, cycle, member, name_of
 
@@ -45,6 +47,20 @@ def cycle_calls(size: Size, phase: Phase) -> int:
 def test_a_slot_costs_a_cycle_the_same_however_many_members_and_slots_there_are(phase: Phase, members: int) -> None:
     few, many = (cycle_calls(Size(members=members, slots=slots), phase) for slots in (20, 220))
     assert (many - few) / 200 < 80
+
+
+def planning_calls(slots: int, plan: Callable[[Any], object]) -> int:
+    """Of a standby that has all its slots."""
+    agent = agent_of(Size(slots=slots), Phase.STANDBY)
+    agent.loop.turn()
+    return calls(lambda: plan(agent.services.published_state.last_view))
+
+
+@pytest.mark.parametrize(
+    "plan", [slot_changes.missing_for_leader, partial(slot_changes.plan, leading=False, writes_wait=True)]
+)
+def test_no_slot_is_examined_while_writes_wait(plan: Callable[[Any], object]) -> None:
+    assert (planning_calls(220, plan) - planning_calls(20, plan)) / 200 < 2
 
 
 def reading_calls(size: Size) -> int:

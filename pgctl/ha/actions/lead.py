@@ -83,8 +83,7 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     """
     if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.take_over_standby_cluster(view)
-    slot_plan = slot_changes.plan(view, leading=True)
-    new_slots = SlotPlan(create=slot_plan.create, notes=logical_slots.promotion_warnings(view))
+    new_slots = SlotPlan(create=slot_changes.missing_for_leader(view), notes=logical_slots.promotion_warnings(view))
     slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
     memory = _forget_fence_state(view).put(failover_requests.NO_HANDOVER, wanted_slots.retained(view))
     acquire = HoldLease(reconcile.election_revisions(view))

@@ -44,6 +44,7 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan
 from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.wal import timelines
 from pgctl.model.wal.history import TimelineClaim
@@ -244,7 +245,9 @@ def write_failsafe_key(view: ReadView) -> Effects:
 
 def update_slots(view: ReadView, *, leading: bool) -> Effects:
     """Creates, advances and drops the server's replication slots, as the members and the settings require."""
-    return slot_effects(slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view)))
+    writes_wait = not leading and not membership.is_leading(view.cluster.leader_member)
+    physical = slot_changes.plan(view, leading=leading, writes_wait=writes_wait)
+    return slot_effects(physical, logical_slots.plan(view, upstreams.leader_upstream(view)))
 
 
 def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:

@@ -21,7 +21,7 @@ server's position. A new clone costs less than a cluster without writes. An unkn
 (`unknown_slots`) is dropped at that same point, or when it has held back VACUUM until transaction IDs run short.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 
 from pgctl.ha.slots import droppable, logical_slots, lost_slots, unknown_slots, wanted_slots
@@ -50,15 +50,23 @@ class Step(StrEnum):
     GIVE_UP = "advance it to this server's position"
 
 
-def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
+def plan(view: ReadView, *, leading: bool, may_drop: bool = True, writes_wait: bool = False) -> SlotPlan:
     """Returns the changes to make to the slots. The plan is empty if the wanted slots are unknown.
 
     `leading` says that this member acts as the leader. Without `may_drop`, slots are only created and advanced.
+
+    While `writes_wait` for a primary, the wanted physical slots that exist are not looked at. There may be a thousand, and
+    no new WAL is written that they could retain.
     """
     if view.server.phase not in (Phase.PRIMARY, Phase.STANDBY) or view.cluster.config is None:
         return SlotPlan()
     wanted = wanted_slots.wanted(view, leading=leading)
     existing = {slot.name: slot for slot in view.server.slots}
+    if writes_wait:
+        physical_names = {name for name, slot in wanted.items() if slot.type == wanted_slots.PHYSICAL}
+        settled = {name for name in physical_names & existing.keys() if existing[name].type == wanted_slots.PHYSICAL}
+        wanted = {name: slot for name, slot in wanted.items() if name not in settled}
+        existing = {name: slot for name, slot in existing.items() if name not in settled}
     steps = {
         name: choose_step(view, slot, wanted.get(name), leading=leading) if may_drop else Step.KEEP
         for name, slot in existing.items()
@@ -73,7 +81,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     targets = {slot.name: _advance_target(view, slot, leading=leading) for slot in remaining}
     targets |= dict.fromkeys(give_up, local_position(view))
     advance = tuple((name, target) for name, target in targets.items() if target is not None)
-    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
+    notes = (*_notes(view, existing.values(), wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
     # A logical slot that is given up is lost, like one that a failover has left behind.
     abandoned = (name for name in drop if existing[name].plugin and unknown_slots.has_had_consumer(view, existing[name]))
     placeholders = (
@@ -84,6 +92,15 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     saved = lost_slots.resumable(view) if may_resume else {}
     resume = tuple((wanted[name], copy) for name, copy in saved.items() if copy not in drop)
     return SlotPlan(drop, create, advance, notes, clear_xmin, give_up, placeholders, resume)
+
+
+def missing_for_leader(view: ReadView) -> tuple[WantedSlot, ...]:
+    """Returns the physical slots that this standby lacks to be the leader. Writes wait, so no other change is planned."""
+    if view.cluster.config is None:
+        return ()
+    existing = {slot.name for slot in view.server.slots}
+    wanted = wanted_slots.wanted(view, leading=True).values()
+    return tuple(slot for slot in wanted if slot.name not in existing and slot.type == wanted_slots.PHYSICAL)
 
 
 def plan_without_reading(view: View, positions: Mapping[str, int]) -> SlotPlan:
@@ -207,7 +224,9 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
         return None
     if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
-    if leading and slot.name not in wanted_slots.owners(view) and slot.name in wanted_slots.member_slot_names(view):
+    is_permanent = slot.name in view.settings.slots
+    has_no_owner = leading and not is_permanent and slot.name not in wanted_slots.owners(view)
+    if has_no_owner and slot.name in wanted_slots.member_slot_names(view):
         # The absent owner may be the former leader. Its rewind would need WAL from before its position in `/status`,
         # so the slot must stay where it is.
         return None
@@ -233,10 +252,10 @@ def local_position(view: View) -> Lsn:
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
 
 
-def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
+def _notes(view: ReadView, slots: Iterable[Slot], wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
     """Returns a sentence for each thing that an operator should know. Its text stays the same while it is true."""
     yield from _configuration_notes(view)
-    for slot in view.server.slots:
+    for slot in slots:
         if (slot.name in dropped or slot.active) and _is_undeclared(view, slot, wanted.get(slot.name)):
             yield f"replication slot {slot.name} belongs to no member and no setting: {_describe_fate(view, slot)}"
 

@@ -182,8 +182,9 @@ def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
 def member_slot_names(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that exist only for members, whether present or not, and for the partner cluster of a pair."""
     partner_slots = () if view.settings.pair is None else (pair_setting.SLOT,)
-    names = {*owners(view), *view.cluster.status.retain_slots, *partner_slots} - view.settings.slots.keys()
-    return tuple(name for name in sorted(names) if not is_ignored(view, Slot(name, PHYSICAL, active=False)))
+    names = {*owners(view), *view.cluster.status.retain_slots, *partner_slots}
+    impermanent = sorted(name for name in names if name not in view.settings.slots)
+    return tuple(name for name in impermanent if not is_ignored(view, Slot(name, PHYSICAL, active=False)))
 
 
 @derived
