@@ -22,7 +22,7 @@ def synchronous_standby(cluster, other_than=""):
 def test_a_lost_standby_is_replaced_while_a_restart_waits_for_its_checkpoint(build):
     cluster = build({"synchronous_mode": True}).start()
     leader, lost = cluster.wait_leader(), synchronous_standby(cluster)
-    processes = os_processes.children(cluster.server(leader).pid)
+    processes = list(os_processes.children(cluster.server(leader).pid))
     checkpointer = [pid for pid in processes if "checkpointer" in os_processes.title(pid)]
     with ThreadPoolExecutor(1) as pool:
         send_all(checkpointer, signal.SIGSTOP)

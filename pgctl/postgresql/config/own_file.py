@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -54,12 +55,16 @@ def lines(path: Path, depth: int = 0) -> Iterator[Line]:
     text = files.read_text(path)
     if text is None:
         raise ServerError(f'there is no file "{path}"')
-    for number, line_text in enumerate(text.split("\n"), 1):
-        line = read_line(line_text, path, number)
+    for line in _read_lines(text, path):
         if line.name in rejections.INCLUDES:
             yield from _included_lines(line, depth + 1)
         else:
             yield line
+
+
+@lru_cache(maxsize=4)  # a start reads the same 800 lines several times, while writes may wait
+def _read_lines(text: str, path: Path) -> tuple[Line, ...]:
+    return tuple(read_line(line_text, path, number) for number, line_text in enumerate(text.split("\n"), 1))
 
 
 def read_line(line_text: str, path: Path, number: int) -> Line:

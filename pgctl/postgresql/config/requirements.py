@@ -5,8 +5,9 @@ a logical slot below wal_level `logical`. Source: PostgreSQL 15, slot.c (Restore
 (expand_dynamic_library_name).
 """
 
-import struct
+import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from pgctl.model.members.member import RejectedParameter
@@ -21,14 +22,14 @@ PRELOADED = ("shared_preload_libraries", "session_preload_libraries")
 
 def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter, ...]:
     """Returns the parameters that are too low for the existing slots, with the values that the slots need."""
-    slots = _read_slots(data_dir)
-    logical_slot = next((name for name, is_logical in slots if is_logical), "")
+    slots = _slot_names(data_dir)
     values = {
         parameter.name: parameter.text(options.parameters.get(parameter.name))
         for parameter in managed_parameters.COMMAND_LINE
     }
     rejected = []
-    if logical_slot and values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND:
+    forbids_decoding = values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND
+    if forbids_decoding and (logical_slot := next((name for name in slots if _is_logical(data_dir, name)), "")):
         reason = f"the logical slot {logical_slot} needs more; drop it first"
         rejected.append(RejectedParameter("wal_level", values["wal_level"], reason, "logical"))
     if len(slots) > int(values["max_replication_slots"]):
@@ -37,20 +38,18 @@ def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter,
     return tuple(rejected)
 
 
-def _read_slots(data_dir: Path) -> list[tuple[str, bool]]:
-    """Returns the name of each slot with a readable state file, and whether the slot is logical."""
-    slots = []
-    for path in sorted(data_dir.glob("pg_replslot/*/state")):
-        try:
-            with path.open("rb") as file:
-                head = file.read(_DATABASE_OID_OFFSET + 4)
-        except OSError:
-            continue
-        # A directory `<slot>.tmp` is a slot that is being created or dropped, and a start removes it.
-        if len(head) == _DATABASE_OID_OFFSET + 4 and path.parent.suffix != ".tmp":
-            (database_oid,) = struct.unpack_from("=I", head, _DATABASE_OID_OFFSET)
-            slots.append((path.parent.name, database_oid != 0))
-    return slots
+def _slot_names(data_dir: Path) -> list[str]:
+    """Returns the slots' names, sorted. A directory `<slot>.tmp` is being created or dropped, and a start removes it."""
+    with suppress(OSError), os.scandir(data_dir / "pg_replslot") as entries:
+        return sorted(entry.name for entry in entries if entry.is_dir() and not entry.name.endswith(".tmp"))
+    return []
+
+
+def _is_logical(data_dir: Path, slot: str) -> bool:
+    """Returns whether the slot's state file names a database. Writes may wait for a thousand of these, so it avoids Path."""
+    with suppress(OSError), open(f"{data_dir}/pg_replslot/{slot}/state", "rb", buffering=0) as file:
+        return any(os.pread(file.fileno(), 4, _DATABASE_OID_OFFSET))
+    return False
 
 
 def missing_libraries(options: Options, search_path: Iterable[str], library_dir: str) -> tuple[RejectedParameter, ...]:

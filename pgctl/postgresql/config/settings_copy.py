@@ -6,6 +6,7 @@ their source, which may be another cluster, so it is removed from them.
 
 import zlib
 from collections.abc import Mapping
+from functools import lru_cache
 from pathlib import Path
 
 from pgctl.model.documents import cluster_documents
@@ -15,9 +16,14 @@ from pgctl.postgresql import kept_files
 
 
 def read(data_dir: Path) -> Mapping[str, object] | None:
-    """Returns the settings; None without a usable file."""
+    """Returns the settings, which the caller must not change; None without a usable file."""
     text = kept_files.read(data_dir, agent_files.SETTINGS)
-    return None if text is None else cluster_documents.read_config(text)
+    return None if text is None else _parse(text)
+
+
+@lru_cache(maxsize=1)  # each reading of a stopped server asks, and the settings may name a thousand slots
+def _parse(text: str) -> Mapping[str, object] | None:
+    return cluster_documents.read_config(text)
 
 
 def written_at(data_dir: Path) -> float | None:

@@ -22,7 +22,7 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import config_files, recovery_target
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, os_processes, postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.process.progress import STARTUP, ProgressDeadline
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive_backlog, cluster_timelines, reserved_timelines, segments
@@ -159,11 +159,9 @@ def _end_slot_sync_worker(postmaster: Postmaster) -> None:
 
 
 def startup_processes(postmaster: Postmaster | None) -> list[int]:
-    """Returns the startup process, if there is one. It is one of the first children, so the sessions are not looked at."""
-    for pid in os_processes.children_by_age(postmaster.pid) if postmaster is not None else ():
-        if ": startup " in f"{os_processes.title(pid)} ":
-            return [pid]
-    return []
+    """Returns the startup process, if there is one."""
+    pid = postmasters.first_child(postmaster, STARTUP)
+    return [] if pid is None else [pid]
 
 
 def wake(startup_pids: list[int]) -> None:

@@ -259,7 +259,7 @@ class ShutdownWatch:
         postmaster = postmasters.find(instance)
         control = controldata.read_if_possible(instance)
         checkpoint_waits = control is not None and control.state in _STATES_BEFORE_CHECKPOINT
-        blocking_pids = os_processes.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
+        blocking_pids = {*os_processes.children(postmaster.pid)} if postmaster is not None and checkpoint_waits else set()
         # A walsender is forgotten once it has ended, or once the checkpoint no longer waits.
         self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in blocking_pids}
         for pid in self._receivers.keys() & overdue:

@@ -124,5 +124,5 @@ def awaited_at_start(instance: Instance) -> tuple[str, bool]:
     titles = postmasters.titles(postmasters.find(instance))
     suffix_by_pid = {pid: match[1] for pid, title in titles.items() if (match := _STARTUP_TITLE.search(title))}
     has_wal_receiver = any("walreceiver" in title for title in titles.values())
-    is_trying_source = has_wal_receiver or any(os_processes.children(pid) for pid in suffix_by_pid)
+    is_trying_source = has_wal_receiver or any(any(os_processes.children(pid)) for pid in suffix_by_pid)
     return next(iter(suffix_by_pid.values()), ""), is_trying_source

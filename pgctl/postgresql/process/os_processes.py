@@ -69,12 +69,7 @@ def all_living() -> Iterator[Process]:
             yield process
 
 
-def children(pid: int) -> list[int]:
-    """Returns the processes whose parent is `pid`."""
-    return [process.pid for process in all_living() if process.parent == pid]
-
-
-def children_by_age(pid: int) -> Iterator[int]:
+def children(pid: int) -> Iterator[int]:
     """Yields the children of `pid` as they are found, so that a search for an early one need not read all processes.
 
     The kernel assigns pids in a circle, so the oldest usually come first. Raises OSError.

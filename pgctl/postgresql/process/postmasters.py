@@ -128,6 +128,12 @@ def titles(postmaster: Postmaster | None) -> dict[int, str]:
     return {pid: os_processes.title(pid) for pid in os_processes.children(postmaster.pid)}
 
 
+def first_child(postmaster: Postmaster | None, kind: str) -> int | None:
+    """Returns the process of a kind that starts before the sessions, such as `checkpointer`, without reading all those."""
+    children = os_processes.children(postmaster.pid) if postmaster is not None else ()
+    return next((pid for pid in children if f": {kind} " in f"{os_processes.title(pid)} "), None)
+
+
 def works_elsewhere(instance: Instance, pid: int) -> bool:
     """Returns whether the working directory of this process is known to be another than the data directory."""
     with suppress(OSError):

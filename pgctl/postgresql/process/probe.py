@@ -11,14 +11,15 @@ A reading takes one of three ways:
   starting again, the state comes from the files. Otherwise it is taken to serve its clients, and its last state is updated.
 """
 
+import json
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from pgctl.model.server import agent_files
-from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
+from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, Slot, WalEnd
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import data_check, files, kept_files, pg_options
 from pgctl.postgresql.instance import Instance
@@ -92,6 +93,8 @@ class Probe:
         self._last_state: ServerState | None = None
         self._last_row: Mapping[str, Any] | None = None
         """This is the last result of `queries.read_state`."""
+        self._slot_by_text: dict[str, Slot] = {}
+        """These are the slots of that result, by the texts of their rows."""
         self._last_postmaster: Postmaster | None = None
         """The last postmaster that was found."""
         self._awaited_segment = ""
@@ -363,7 +366,7 @@ class Probe:
             senders=queries.senders(row["senders"]),
             awaited_slots=queries.awaited_slots(row),
             may_subscribe=row["may_subscribe"],
-            slots=queries.slots(row["slots"]),
+            slots=self._slots(row["slots"] or ()),
             sync_names=settings.get("synchronous_standby_names") or "",
             synchronous_commit=settings.get("synchronous_commit") or "on",
             local_commits=queries.local_commits(row),
@@ -379,6 +382,14 @@ class Probe:
             archived_at=row["archived_at"],
             can_rewind=self._can_rewind(logs_hint_bits),
         ).with_positions(positions)
+
+    def _slots(self, texts: Sequence[str]) -> tuple[Slot, ...]:
+        """Returns the slots with these rows. There may be a thousand, and few of them change between two readings."""
+        known = self._slot_by_text
+        new_texts = [text for text in texts if text not in known]
+        known |= zip(new_texts, queries.slots(json.loads(f"[{','.join(new_texts)}]")), strict=True)
+        self._slot_by_text = {text: known[text] for text in texts}
+        return tuple(self._slot_by_text.values())
 
     def _standby_timeline(self, row: Mapping[str, Any], replayed: Lsn | None) -> int:
         """Returns the timeline being replayed, by the WAL files. pg_control may be one behind until a restartpoint."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.primitives.units import Instant
 
 CHECKPOINTER = "checkpointer"
@@ -53,15 +53,12 @@ def _work_counters(instance: Instance, process: str) -> list[str]:
     They change while it writes pages, waits for one disk request after another, or replays one segment after another. They
     stay the same while it hangs, and while it only polls for something.
     """
-    counters = []
-    for pid, title in postmasters.titles(postmasters.find(instance)).items():
-        if f": {process}" in title:
-            status = _read_proc_file(pid, "status")
-            waits_for_disk = "State:\tD" in status  # uninterruptible sleep
-            counters += [title, *re.findall(r"wchar:.*", _read_proc_file(pid, "io"))]
-            if waits_for_disk:
-                counters += re.findall(r"voluntary_ctxt_switches:.*", status)
-    return counters
+    if (pid := postmasters.first_child(postmasters.find(instance), process)) is None:
+        return []
+    status = _read_proc_file(pid, "status")
+    waits_for_disk = "State:\tD" in status  # uninterruptible sleep
+    waits = re.findall(r"voluntary_ctxt_switches:.*", status) if waits_for_disk else []
+    return [os_processes.title(pid), *re.findall(r"wchar:.*", _read_proc_file(pid, "io")), *waits]
 
 
 def _read_proc_file(pid: int, name: str) -> str:

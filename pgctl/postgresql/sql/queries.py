@@ -102,7 +102,7 @@ SELECT json_build_object(
   'waits_for_disk', EXISTS (SELECT FROM pg_stat_get_activity(NULL)
                             WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')),
   'ages', {wraparound.AGES},
-  'slots', (SELECT json_agg(row_to_json(s) ORDER BY slot_name) FROM pg_replication_slots s),
+  'slots', (SELECT json_agg(row_to_json(s)::text ORDER BY slot_name) FROM pg_replication_slots s),
   'archive_failure', CASE WHEN current_setting('server_version_num')::int >= 150000
                           THEN (SELECT last_failed_wal FROM pg_stat_archiver
                                 WHERE last_failed_time > coalesce(last_archived_time, '-infinity')
@@ -132,6 +132,7 @@ SELECT json_build_object(
   lock on pg_subscription.
 - `replay_wait`: the type and name of the startup process's wait event.
 - `ages`: the ages of the oldest transaction ID and multixact ID.
+- `slots`: the text of each slot's row, so that a row that has not changed need not be parsed again.
 - `archive_failure`: the segment on which the archiver has failed since its last success. It and `archived_at` are NULL
   before PostgreSQL 15, where statistics come from a file that their collector writes when asked, which may take seconds.
 - `limits`: the running values of max_connections and the like, while replay is paused. It pauses if the primary raises one.

@@ -222,7 +222,7 @@ def test_killing_takes_the_children_along(instance: Instance) -> None:
         assert parent.stdout is not None
         child = int(parent.stdout.readline())
         fd = linux.pidfd_open(child)
-        assert os_processes.children(parent.pid) == [child]
+        assert list(os_processes.children(parent.pid)) == [child]
         ticks = int(Path(f"/proc/{parent.pid}/stat").read_text().rpartition(")")[2].split()[19])
         postmasters.kill_tree(instance, Postmaster(parent.pid, ticks / os.sysconf("SC_CLK_TCK")))
         assert os_processes.exited(fd, 1000)
