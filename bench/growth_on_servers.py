@@ -161,7 +161,7 @@ def _pauses_of_others(cluster: LargeCluster, times: int) -> Figures:
         cluster.change_to_patroni()
         for name, disturb in (("switchover", _switch_over), ("failover", _crash)):
             yield next(_pause(cluster, f"Patroni's {name}", disturb, times=1))
-    pauses = by_hand.switchovers(cluster, times, cluster.idle_sessions)
+    pauses = by_hand.switchovers(cluster, times, cluster.idle_sessions, follows_at_once=True)
     yield "switchover by hand: downtime", Figure(statistics.median(pauses))
 
 
