@@ -13,8 +13,8 @@ the archiver to archive it, and its `.done` mark lets PostgreSQL recycle it.
 import logging
 import os
 import signal
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from itertools import takewhile
 
 from pgctl.backup import continuity
@@ -90,7 +90,8 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
     held = [name for name in in_pg_wal if not status_file(instance, name, "done").exists()]
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         tolerates_failure = is_first_attempt and bool(fetcher.command)
-        remaining, lacking_before = _archive_held(fetcher, backlog, held, tolerates_failure=tolerates_failure)
+        with _waking_archiver(instance):
+            remaining, lacking_before = _archive_held(fetcher, backlog, held, tolerates_failure=tolerates_failure)
     if not archive_command(instance):  # an archive_library, which only the archiver can call
         # The `.ready` segments are now queued for the archiver, and must not be marked as done below.
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
@@ -168,7 +169,8 @@ def _try_archiving(instance: Instance, name: str) -> bool:
     """
     command = archive_command(instance)
     ready = status_file(instance, name, "ready")
-    files.write(ready, "")  # asynchronous programs archive the files that have this mark, whichever they are given
+    with files.writing(ready):  # asynchronous programs archive the files that have this mark, whichever they are given
+        ready.touch(files.default_file_mode(instance.wal_dir))
     if not command:
         return True
     try:
@@ -178,7 +180,15 @@ def _try_archiving(instance: Instance, name: str) -> bool:
         return accepted
     finally:
         files.remove_if_there(ready)
-        wake_archiver(instance)  # which may have taken the file too
+
+
+@contextmanager
+def _waking_archiver(instance: Instance) -> Iterator[None]:
+    """Wakes the archiver after the block, as it may have taken one of the block's files too. New WAL wakes it meanwhile."""
+    try:
+        yield
+    finally:
+        wake_archiver(instance)
 
 
 def _has_backup_after(instance: Instance, segment: str) -> bool:
@@ -202,7 +212,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     if status_file(instance, name, "ready").exists() and not status_file(instance, name, "done").exists():
         return False
     archive_backlog.mark_done(instance, [name])  # so that a `.ready` beside it is known as the agent's, if that is killed
-    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher, _waking_archiver(instance):
         is_archived = bool(fetcher.command) and fetcher.history(timeline) is not None
         # Without a restore_command the archive could not be asked, so a refusal counts as a duplicate.
         return is_archived or _try_archiving(instance, name) or not fetcher.command

@@ -22,16 +22,17 @@ def repair(instance: Instance, control: ControlData) -> None:
 
     A segment that waits for the archiver stays as it is, so that the damage is not hidden from the archive.
     """
+    wal_dir = str(instance.wal_dir)
     for name in segments.names(instance):
-        path = instance.wal_dir / name
+        path = f"{wal_dir}/{name}"  # with thousands of segments, a Path for each would cost more than its system call
         try:
-            size = path.stat().st_size
+            size = os.path.getsize(path)
             if size >= control.wal_segment_size or (instance.wal_dir / "archive_status" / f"{name}.ready").exists():
                 continue
             log.warning("WAL segment %s has only %d bytes: the standby fetches it again if it needs it", name, size)
             if size:
                 os.truncate(path, control.wal_segment_size)
             else:
-                path.unlink()
+                os.unlink(path)
         except OSError as error:
             log.warning('could not check or repair "%s": %s', path, error.strerror)
