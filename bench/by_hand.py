@@ -14,16 +14,11 @@ from tests.e2e.writer import Writer
 
 
 def switchovers(
-    cluster: Cluster,
-    times: int,
-    around_each: Callable[[], AbstractContextManager[object]] = nullcontext,
-    *,
-    follows_at_once: bool = False,
+    cluster: Cluster, times: int, around_each: Callable[[], AbstractContextManager[object]] = nullcontext
 ) -> Sequence[float]:
     """Two servers take turns, and no agent runs: the longest time without an acknowledged write, each time.
 
-    With `follows_at_once` the former primary starts during the promotion, as it does under an agent. The two then share this
-    machine's processors. The cluster is of no use afterwards.
+    The cluster is of no use afterwards.
     """
     leader = cluster.wait_leader()
     standby = cluster.replicas()[0]
@@ -35,21 +30,14 @@ def switchovers(
             cluster.kill_fence(name)
         for _ in range(times):
             with around_each():
-                since = _switch(cluster, writer, leader, standby)
-                if not follows_at_once:
-                    writer.wait_more(50, 60)
-                _follow(cluster, leader, standby)
-                writer.wait_more(50, 60)
-                gaps.append(writer.gap(since))
+                gaps.append(_switch(cluster, writer, leader, standby))
+            _follow(cluster, leader, standby)
             leader, standby = standby, leader
     return gaps
 
 
 def _switch(cluster: Cluster, writer: Writer, leader: str, standby: str) -> float:
-    """A checkpoint before the stop, as pgctl does it, and the order to promote as soon as the server has ended.
-
-    Returns when it began.
-    """
+    """A checkpoint before the stop, as pgctl does it, and the order to promote as soon as the server has ended."""
     old, new = cluster.server(leader), cluster.server(standby)
     assert old is not None and new is not None
     since = time.monotonic()
@@ -59,7 +47,8 @@ def _switch(cluster: Cluster, writer: Writer, leader: str, standby: str) -> floa
     process.wait([old], cluster.clock, Instant(cluster.clock.now() + 30))
     (Path(cluster.plan.data_dir(cluster.plan.node(standby))) / "promote").touch()
     process.send(new, signal.SIGUSR1)
-    return since
+    writer.wait_more(50, 60)
+    return writer.gap(since)
 
 
 def _follow(cluster: Cluster, name: str, leader: str) -> None:

@@ -2,6 +2,7 @@
 
 import math
 import os
+import re
 import signal
 import statistics
 import sys
@@ -10,6 +11,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
 
@@ -26,6 +28,11 @@ _SETTLING_S = 8.0
 """The collectors begin their first round some seconds after a start."""
 _CYCLES = 5
 _SAMPLE_EVERY_S = 0.01
+_AT_REST_MS = 40
+"""An agent takes less processor time in a second, unless it still tries its databases."""
+_LOG_ENTRY = re.compile(r"^(\S+ \S+) \S+ \[\d+\] LOG:  (.*)", re.MULTILINE)
+_BEGINS_OWN_WORK = ("received fast shutdown request", "received promote request", "starting PostgreSQL")
+_ENDS_OWN_WORK = ("checkpoint complete", "database system is ready to accept connections")
 _COMMANDS = (("list",), ("status",), ("history",), ("restart", "--pending", "--force"))
 
 Figures = Iterator[tuple[str, Figure]]
@@ -57,12 +64,19 @@ def _run(cluster: LargeCluster, *words: str) -> None:
         sys.exit(f"{words[0]} failed:\n{done.stdout}{done.stderr}")
 
 
+def _run_doctor(cluster: LargeCluster) -> None:
+    """Runs `doctor`, and waits for the end of the trials that it has asked for, which may outlast it."""
+    _run(cluster, "doctor")
+    while _processor_time(cluster, lambda: time.sleep(1), times=1).value > _AT_REST_MS * len(cluster.names):
+        pass
+
+
 def _at_rest(cluster: LargeCluster, times: int) -> Figures:
     """Measures what changes nothing. A client commits, so that every cycle has news."""
     cycle_s = float(cluster.plan.dcs_settings["loop_wait"])
     time.sleep(_SETTLING_S)
     # This comes first, so that no database is new afterwards. An agent would skip the trials of an immediate repetition.
-    yield "`doctor`", _processor_time(cluster, lambda: _run(cluster, "doctor"), times=1)
+    yield "`doctor`", _processor_time(cluster, lambda: _run_doctor(cluster), times=1)
     with Writer(cluster, pause=cycle_s / 4):
         for_all = _processor_time(cluster, lambda: time.sleep(cycle_s), _CYCLES)
     yield "cycle", Figure(for_all.value / len(cluster.names), "ms")
@@ -114,9 +128,28 @@ def _sampled(cluster: LargeCluster) -> Iterator[list[tuple[float, float]]]:
         sampler.join()
 
 
+def _own_work_of_servers(cluster: LargeCluster, began: float, ended: float) -> float:
+    """Returns for how much of this monotonic interval the logs show a primary shutting down, starting or promoting."""
+    offset = time.time() - time.monotonic()
+    seconds = 0.0
+    for name in cluster.names:
+        log = (cluster.data_dir(name) / "log" / "server.log").read_text(encoding="utf-8", errors="replace")
+        since = None
+        for stamp, message in _LOG_ENTRY.findall(log):
+            at = datetime.fromisoformat(stamp).timestamp() - offset
+            if message.startswith(_BEGINS_OWN_WORK):
+                since = at
+            elif since is not None and message.startswith(_ENDS_OWN_WORK):
+                seconds += max(0.0, min(at, ended) - max(since, began))
+                since = None
+            elif message.startswith("entering standby mode"):
+                since = None
+    return seconds
+
+
 def _pause(cluster: LargeCluster, name: str, disturb: Callable[[LargeCluster], object], times: int) -> Figures:
     """Yields the median write downtime, and the processor time of all agents within it, which other load changes less."""
-    pauses, costs, durations = [], [], []
+    pauses, shares, costs, durations = [], [], [], []
     for _ in range(times):
         _synchronous_standby(cluster)
         with cluster.idle_sessions(), _sampled(cluster) as samples:
@@ -127,8 +160,10 @@ def _pause(cluster: LargeCluster, name: str, disturb: Callable[[LargeCluster], o
         began, ended = max(commits, key=lambda pair: pair[1] - pair[0])
         before, after = (samples[bisect_right(samples, (moment,)) - 1][1] for moment in (began, ended))
         pauses.append(ended - began)
+        shares.append(_own_work_of_servers(cluster, began, ended))
         costs.append(after - before)
     yield f"{name}: downtime", Figure(statistics.median(pauses))
+    yield f"{name}: of that in PostgreSQL", Figure(statistics.median(shares))
     yield name, Figure(statistics.median(costs), "ms")
     if disturb is _switch_over:
         yield f"{name}: whole command", Figure(statistics.median(durations))
@@ -161,7 +196,7 @@ def _pauses_of_others(cluster: LargeCluster, times: int) -> Figures:
         cluster.change_to_patroni()
         for name, disturb in (("switchover", _switch_over), ("failover", _crash)):
             yield next(_pause(cluster, f"Patroni's {name}", disturb, times=1))
-    pauses = by_hand.switchovers(cluster, times, cluster.idle_sessions, follows_at_once=True)
+    pauses = by_hand.switchovers(cluster, times, cluster.idle_sessions)
     yield "switchover by hand: downtime", Figure(statistics.median(pauses))
 
 
