@@ -33,6 +33,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Instant, Seconds
 
@@ -66,6 +67,7 @@ class Loop:
         self._reload = reload
         self.memory = Memory(settings=driver.settings)
         self._last_cycle_ended_at = services.clock.now()
+        self._dcs_read_at = Instant(0)
         self._has_completed_cycle = False
         self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
         self._failed_cycles_in_a_row = 0
@@ -114,7 +116,7 @@ class Loop:
         self._wakeup.clear()
         now = self._services.clock.now()
         self._recent_cycle_starts.append(now)
-        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, self._last_cycle_ended_at))
+        self._lease_renewer.note_progress(self._progress(self._driver.settings, now))
         try:
             self._ensure_fence()
             if self._reload_requested:
@@ -249,12 +251,14 @@ class Loop:
             self.memory = self.memory._replace(conf=None)  # so that the next cycle requests the write again
         self._has_completed_cycle = True
         self._last_cycle_ended_at = now
+        if view.cluster is not None:
+            self._dcs_read_at = now
 
         if view.requested_stop is not None and view.server.phase is Phase.DOWN:
             services.published_state.requested_stop = None
         services.hosts.follow(host_loss.watch(view))
         services.published_state.set_decision(view, decision, now)
-        self._lease_renewer.note_progress(LoopProgress(view.settings, now, now))
+        self._lease_renewer.note_progress(self._progress(view.settings, now))
         self._cycle_log.write(view, decision, services.lease.read().seconds_left(now), result.failure)
         self._executor.answer_pending(view, decision, services.jobs.latest())
         self._watcher.awaited = store_watcher.awaited_changes(
@@ -264,6 +268,9 @@ class Loop:
             services.jobs.running,
             waiting_for_members=self._executor.waiting_for_members,
         )
+
+    def _progress(self, settings: Settings, now: Instant) -> LoopProgress:
+        return LoopProgress(settings, now, self._last_cycle_ended_at, self._dcs_read_at)
 
     def _plan_next_cycle(self, result: CycleResult, now: Instant) -> None:
         """Sets the time of the next cycle, and whether the server is probed until then."""

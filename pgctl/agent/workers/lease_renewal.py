@@ -42,6 +42,8 @@ class LoopProgress:
     """When the loop last began a cycle."""
     last_cycle: Instant
     """When the loop last completed a cycle."""
+    last_read: Instant = Instant(0)
+    """When it last completed one that could read the DCS."""
 
 
 class LeaseRenewer(threading.Thread):
@@ -127,6 +129,7 @@ class LeaseRenewer(threading.Thread):
             leading=lease.held,
             deadline=lease.deadline,
             last_cycle_at=progress.last_cycle,
+            last_read_at=progress.last_read,
             granted=self._lease_duration(ttl),
             after_readings=is_cheaper_after_read,
             round_trip=self._last_renewal_took_s,

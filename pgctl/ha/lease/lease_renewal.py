@@ -4,6 +4,9 @@ Invariant. A lease is renewed only while the agent's loop works. Renewals stop w
 lease ends one TTL later. So within two TTLs a stuck leader loses the leader lock, and any stuck member loses its member key,
 which no longer tells the truth.
 
+The same holds for an agent that has had no answer from the DCS for one TTL. Its requests may still arrive, and would keep
+the lock of a leader that has long stopped its server. It renews again once a cycle has read the DCS.
+
 With most kinds of DCS a renewal is due every quarter of the lease, so three may be missed. An unanswered renewal is
 repeated: at once after a timeout, else in a moment.
 
@@ -45,6 +48,8 @@ class LeaseStatus:
     """The leader's lease ends at this time. It has a meaning only if this member is `leading`."""
     last_cycle_at: Instant = Instant(0)
     """The last cycle ended at this time."""
+    last_read_at: Instant = Instant(0)
+    """The last cycle that could read the DCS ended at this time."""
     granted: float = 0.0
     """A renewed lease lasts this many seconds, if the DCS or a leader's watchdog limits it. 0 means the TTL."""
     after_readings: bool = False
@@ -69,8 +74,10 @@ class Wait(Request[LeaseStatus]):
 def renew_lease() -> RenewalLoop:
     """Waits and renews, without end."""
     status: LeaseStatus = yield Wait(0.0)
+    answered_at = status.now
     while True:
-        if is_loop_stuck(status):
+        hears_nothing = status.now - max(answered_at, status.last_read_at) > max(status.ttl, status.duration)
+        if is_loop_stuck(status) or hears_nothing:
             status = yield Wait(retry_interval(status.ttl))
             continue
         asked_at = status.now
@@ -79,6 +86,7 @@ def renew_lease() -> RenewalLoop:
             status = yield Wait(0.0)  # this only reads the clock, as the renewal may have taken long
             status = yield Wait(max(0.0, asked_at + retry_interval(status.duration) - status.now))
         else:
+            answered_at = asked_at
             status = yield Wait(renewal_interval(status))
 
 

@@ -23,7 +23,12 @@ UNKNOWN = Answer(EffectOutcome.UNKNOWN, "no reply")
 
 
 def renewals(
-    ttl: float, until: float, answer: Callable[[float], Answer], stuck_at: float | None = None, leading: bool = True
+    ttl: float,
+    until: float,
+    answer: Callable[[float], Answer],
+    stuck_at: float | None = None,
+    leading: bool = True,
+    last_read: Callable[[float], float] = float,
 ) -> list[float]:
     """Instants at which the lease was asked to be renewed; the loop makes progress until `stuck_at`."""
     steps, now, renewed_at = lease_renewal.renew_lease(), 0.0, []
@@ -32,7 +37,7 @@ def renewals(
         if isinstance(request, Wait):
             now += request.seconds
             progress = now if stuck_at is None else min(now, stuck_at)
-            request = steps.send(LeaseStatus(Instant(now), ttl, leading, Instant(now + ttl), Instant(progress)))
+            request = steps.send(LeaseStatus(Instant(now), ttl, leading, now + ttl, progress, last_read(progress)))
         else:
             assert request == RenewLease(ttl)
             renewed_at.append(now)
@@ -90,6 +95,16 @@ def test_a_refusal_is_the_cycles_to_mend() -> None:
 def test_a_member_whose_loop_is_stuck_for_a_ttl_is_not_renewed(leading) -> None:
     renewed_at = renewals(10, 60, lambda _: APPLIED, stuck_at=20, leading=leading)
     assert 20 < max(renewed_at) <= 30
+
+
+def test_a_member_that_hears_nothing_of_the_dcs_for_a_ttl_is_not_renewed_until_it_reads_it_again() -> None:
+    renewed_at = renewals(10, 60, lambda now: UNKNOWN if now > 20 else APPLIED, last_read=lambda now: 50 * (now >= 50))
+    assert 29 < max(at for at in renewed_at if at < 50) <= 30
+    assert min(at for at in renewed_at if at >= 50) < 51
+
+
+def test_a_member_that_cannot_read_the_dcs_is_renewed_while_that_is_answered() -> None:
+    assert max(renewals(10, 60, lambda _: APPLIED, last_read=lambda _: 0)) > 57
 
 
 def test_the_budget_shrinks_as_the_lease_runs_out() -> None:
