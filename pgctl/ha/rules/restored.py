@@ -8,7 +8,7 @@ continues from there. The rules that start or finish such a recovery are those o
 from dataclasses import replace
 
 from pgctl.ha.actions import reconcile, server_jobs
-from pgctl.ha.facts import server
+from pgctl.ha.facts import cluster, jobs, server
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common, waits
 from pgctl.ha.types.jobs import StartStandby
@@ -20,6 +20,11 @@ from pgctl.model.server.server_config import ServerConfig
 def start(view: View) -> Plan:
     """Starts the server, which stays at its recovery target."""
     return server_jobs.start_job(view, StartStandby(conf=conf(view)), view.server.restored_to)
+
+
+def start_on_request(view: View) -> Plan:
+    """Starts the server for a request to restart it, which then gets the result."""
+    return server_jobs.restart_as(view, primary=False, at_once=True)
 
 
 def keep(view: View) -> Plan:
@@ -45,6 +50,19 @@ RESTORED = (
     common.reinitialize("restored.40"),
     common.wait_after_failure("restored.50"),
     common.restart("restored.60"),
+    local_rule(
+        "restored.62",
+        "a restart is requested, and the server is down: start it",
+        [jobs.restart_requested, server.server_down],
+        start_on_request,
+    ),
+    local_rule(
+        "restored.65",
+        "paused, and the server is down: leave it so",
+        [cluster.paused, server.server_down],
+        reconcile.publish_only,
+        waits.for_resume,
+    ),
     local_rule("restored.70", "the server is down: start it", [server.server_down], start),
     local_rule(
         "restored.90", "the data is at a recovery target: leave the server there for reading", [], keep, waits.for_reinit
