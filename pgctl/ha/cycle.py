@@ -201,7 +201,8 @@ def _skipped_publication(view: View, tried: reconcile.Effects, answer: Answer) -
     """
     has_key = was_read(view) and view.cluster.member(view.me) is not None
     was_published = any(isinstance(effect, PublishMember) for effect in tried)
-    is_due = answer.outcome is EffectOutcome.REJECTED and has_key and not was_published
+    is_reading_outdated = isinstance(tried[-1], WriteSync)  # nothing may follow a refused write of `/sync`
+    is_due = answer.outcome is EffectOutcome.REJECTED and has_key and not was_published and not is_reading_outdated
     return next(iter(reconcile.publish_member(view)), None) if is_due else None
 
 
