@@ -158,6 +158,17 @@ def test_a_late_primary_is_followed_to_its_end(prod: FakeCluster, while_waiting,
     assert result.exit_code == code and words in result.stdout
 
 
+def test_a_standby_that_starts_late_is_followed_until_it_serves(prod: FakeCluster, while_waiting) -> None:
+    def answer(_):
+        prod.member("b", state="starting")
+        while_waiting(lambda: prod.member("b"))
+        return 503, "postgres is still starting"
+
+    prod.agent("b").answers["POST", "/restart"] = answer
+    result = prod.run("restart", "b", "--timeout", "2", "--force")
+    assert result.exit_code == 0 and "b was restarted" in result.stdout
+
+
 def test_an_interrupted_scheduling_advises_no_restart_now(prod: FakeCluster) -> None:
     for name in "abc":
         prod.agent(name).answers["POST", "/restart"] = (202, "Restart scheduled")

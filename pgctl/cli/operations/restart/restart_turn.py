@@ -359,6 +359,8 @@ class RestartServer(Step[Turn]):
         result = _follow_job(seen, request) if response.answer is ApiAnswer.RESTART_UNFINISHED else response
         if not isinstance(result, Wait) and result.answer in _NOT_UP and name == request.keys.leader_name:
             result = _follow_late_leader(seen, result)
+        elif not isinstance(result, Wait) and result.answer is ApiAnswer.STILL_STARTING:
+            result = _follow_late_standby(seen, result)
         if isinstance(result, Wait):
             return result
         cluster_before = restarts.with_answers(request.keys, request.before.answer_by_name)
@@ -476,6 +478,15 @@ def _follow_late_leader(seen: Observation, result: MemberResult) -> Wait | Membe
         return MemberResult(name, Outcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
     has_started_late = result.answer is ApiAnswer.STILL_STARTING and not restarts.has_failed_start(leader)
     return MemberResult(name, Outcome.DONE, "restarted successfully") if has_started_late else result
+
+
+def _follow_late_standby(seen: Observation, result: MemberResult) -> Wait | MemberResult:
+    """Follows a standby whose server was still starting when its agent answered, until it serves."""
+    name = result.member
+    member = current_cluster(seen).member(name)
+    if member is None or not restarts.is_serving(seen.answer(name)):
+        return seen.wait_for_details("standby", f"{name} is still starting", restarts.longest_start(seen.keys)) or result
+    return result if restarts.has_failed_start(member) else MemberResult(name, Outcome.DONE, "restarted successfully")
 
 
 def _reports_own_restart(user: str, sent_at: str, earlier: set[Event], explanation: Explanation) -> bool:
