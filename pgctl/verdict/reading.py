@@ -6,7 +6,7 @@ no I/O.
 """
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -16,10 +16,10 @@ from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
 from pgctl.config.units import Unit
 from pgctl.model.event_history import events
-from pgctl.model.failover import election, failover_outcome, sync_eligibility
+from pgctl.model.failover import data_assessment, election, failover_outcome, sync_eligibility
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
-from pgctl.model.members.member import State
+from pgctl.model.members.member import Member, State
 from pgctl.model.overview import acting_leader, agent_advice, pictures
 from pgctl.model.overview.pictures import Picture, Source
 from pgctl.model.reports.dcs_servers import LAGS, NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
@@ -29,6 +29,7 @@ from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import Failure, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_duration, show_list
 from pgctl.verdict.finding import Finding
@@ -177,7 +178,7 @@ class Reading:
         It is the member's answer. If there is none and the picture trusts the member's key in the DCS, the key stands in.
         """
         statuses_from_keys = {
-            member.name: election.stored_status(member.member)
+            member.name: _status_from_key(self.picture.cluster, member.member, self.answers)
             for member in self.picture.members.values()
             if member.source is Source.DCS and member.name not in self.in_doubt
         }
@@ -432,3 +433,12 @@ def _as_server(etcd_member: EtcdStatus) -> DcsServer:
         etcd_member.problem or (LAGS if etcd_member.lags else ""),
         members=(etcd_member.name,),
     )
+
+
+def _status_from_key(cluster: Cluster, member: Member, answers: Iterable[PeerStatus]) -> PeerStatus:
+    """Returns what a member's key shows. A standby that streams has by now all WAL that it is known to have confirmed."""
+    status = election.stored_status(member)
+    if status.lsn is None or not membership.is_streaming(member):
+        return status
+    cluster = data_assessment.with_confirmations(cluster, data_assessment.reported_confirmations(cluster, answers))
+    return replace(status, lsn=Lsn(max(status.lsn, data_assessment.confirmed_lsn(cluster, member.name))))
