@@ -124,7 +124,7 @@ class Operator:
 
         def proceed(*, is_first: bool = False) -> None:
             drain = self._admin.read(budget=SOON).drains.get(node.name)
-            if drain is not None and self._world.now >= ends_at:
+            if drain is not None and (self._world.now >= ends_at or self._world.record.healed_at):
                 for each in self._nodes.values():
                     self._send(each, "POST", schema.DRAIN, {"step": "end", "member": node.name})
             elif drain is not None and is_first and self.leader == node.name:

@@ -33,7 +33,7 @@ from tests.sim import (
     sights,
 )
 from tests.sim.balancer_model import Balancer
-from tests.sim.callers import Caller
+from tests.sim.callers import REQUEST_LATE, Caller
 from tests.sim.command_line import Run
 from tests.sim.generators import Act
 from tests.sim.node import Node
@@ -232,15 +232,16 @@ class Procedures:
             advised_by=advised_by,
         )
         world.note(ran)
-        self._spawn(partial(self._measure_aftermath, ran, worlds, meters))
+        self._spawn(partial(self._measure_aftermath, ran, caller, worlds, meters))
         return ran
 
-    def _measure_aftermath(self, ran: Ran, worlds: Sequence[World], meters: dict[str, Meter]) -> None:
+    def _measure_aftermath(self, ran: Ran, caller: Caller, worlds: Sequence[World], meters: dict[str, Meter]) -> None:
         """Ends the meters once the run's requests have arrived, have been due, and are carried out."""
         world = self._world
         if ran.may_leave_work:
             sent = (each for each in world.record.events if isinstance(each, RequestSent) and each.at >= ran.began)
-            sleep(max((world.now, *(each.until for each in sent))) - world.now)
+            arrives_at = ran.troubled_at + caller.late_by if ran.trouble == REQUEST_LATE else 0.0
+            sleep(max((world.now, arrives_at, *(each.until for each in sent))) - world.now)
             gives_up_at = world.now + _LONGEST_AFTERMATH
             sleep(1.0)
             while world.now < gives_up_at and not all(sights.look(each).is_steady for each in worlds):

@@ -37,7 +37,11 @@ def test_no_suspicion_true_or_false_breaks_an_invariant(seed):
 @pytest.mark.sim
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [65000130, 66000040, 67000204, 67000386, 67000529, 67000601, 67000732, 67000844, 68000283, 68000457]
+    "seed",
+    [
+        *(65000130, 66000040, 67000204, 67000386, 67000529, 67000601, 67000732, 67000844, 68000283, 68000457),
+        *(69000101, 69000163, 69000481, 69000521, 69000608, 69000730),
+    ],
 )
 def test_a_seed_that_once_broke_an_invariant_keeps_them(seed):
     assert not simulate.play((seed, Mode.SWARM, (), swarm.QUESTIONS))[0]

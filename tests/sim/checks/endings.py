@@ -76,12 +76,18 @@ def unknown_is_unknown(record: Record) -> Seen:
         if ran.code != 3:
             continue
         is_plain = runs.is_undisturbed(record, ran) and all(_is_plain(each.before) for each in ran.effects.values())
-        if not ran.requests:
+        if not ran.requests and not _follows_earlier_request(record, ran):
             yield f"{ran} exits with 3, and has requested nothing: {runs.last_words(ran)}"
         elif is_plain and not runs.is_troubled(ran) and not runs.has_awaited_refused_stream(record, ran):
             yield f"{ran} exits with 3, although nothing was in its way: {runs.last_words(ran)}"
         else:
             yield HELD
+
+
+def _follows_earlier_request(record: Record, ran: Ran) -> bool:
+    """Returns whether `recover` has only waited for what an earlier run of the same words has requested."""
+    earlier = (each for each in runs.events(record, Ran) if each.words == ran.words and each.began < ran.began)
+    return ran.procedure == "recover" and any(each.requests for each in earlier)
 
 
 def _is_plain(sight: Sight) -> bool:
