@@ -117,6 +117,8 @@ class Driver:
         self._services = services
         self.settings = settings
         """These are the settings from the last read of the DCS."""
+        self.dcs_read_at = Instant(0)
+        """That read was answered at this time, even if the cycle has not used it."""
         self._calls = calls or TimedCalls(services.clock)
         self._server_state = ServerState(Phase.HUNG)
         """The last state that was read. Before the first reading the server counts as hung."""
@@ -473,6 +475,7 @@ class Driver:
         except StillRunning:
             return Unreadable("no answer in time")
         self.settings = cluster.settings
+        self.dcs_read_at = self._services.clock.now()
         self._log_notes(self._services.store.notes)
         if cluster.config is not None:
             self._services.server.set_dynamic_section(cluster.settings.postgresql)

@@ -67,7 +67,6 @@ class Loop:
         self._reload = reload
         self.memory = Memory(settings=driver.settings)
         self._last_cycle_ended_at = services.clock.now()
-        self._dcs_read_at = Instant(0)
         self._has_completed_cycle = False
         self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
         self._failed_cycles_in_a_row = 0
@@ -251,8 +250,6 @@ class Loop:
             self.memory = self.memory._replace(conf=None)  # so that the next cycle requests the write again
         self._has_completed_cycle = True
         self._last_cycle_ended_at = now
-        if view.cluster is not None:
-            self._dcs_read_at = now
 
         if view.requested_stop is not None and view.server.phase is Phase.DOWN:
             services.published_state.requested_stop = None
@@ -270,7 +267,7 @@ class Loop:
         )
 
     def _progress(self, settings: Settings, now: Instant) -> LoopProgress:
-        return LoopProgress(settings, now, self._last_cycle_ended_at, self._dcs_read_at)
+        return LoopProgress(settings, now, self._last_cycle_ended_at, self._driver.dcs_read_at)
 
     def _plan_next_cycle(self, result: CycleResult, now: Instant) -> None:
         """Sets the time of the next cycle, and whether the server is probed until then."""

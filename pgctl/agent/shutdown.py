@@ -94,8 +94,9 @@ class _Waiter:
         self.show_progress()
 
     def show_progress(self) -> None:
+        """Keeps the lease renewed during the shutdown, which has a time limit of its own."""
         now = self._services.clock.now()
-        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, now))
+        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, now, now))
 
 
 def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:

@@ -43,7 +43,7 @@ class LoopProgress:
     last_cycle: Instant
     """When the loop last completed a cycle."""
     last_read: Instant = Instant(0)
-    """When it last completed one that could read the DCS."""
+    """When the DCS last answered a cycle's read."""
 
 
 class LeaseRenewer(threading.Thread):

@@ -49,7 +49,7 @@ class LeaseStatus:
     last_cycle_at: Instant = Instant(0)
     """The last cycle ended at this time."""
     last_read_at: Instant = Instant(0)
-    """The last cycle that could read the DCS ended at this time."""
+    """The DCS last answered a cycle's read at this time."""
     granted: float = 0.0
     """A renewed lease lasts this many seconds, if the DCS or a leader's watchdog limits it. 0 means the TTL."""
     after_readings: bool = False
