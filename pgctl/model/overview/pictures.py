@@ -148,7 +148,7 @@ def draw(
     if not dcs_answers:
         cluster = _with_configuration_from_answers(cluster, answers)
     member_keys = {str(member.name): member for member in cluster.members}
-    last_leader = membership.last_leader(cluster)
+    last_leader = _last_to_lead(cluster)
     known_members = membership.with_silent(cluster)
     if not dcs_answers:
         cluster = _with_leader_from_answers(cluster, answers)
@@ -178,6 +178,21 @@ def draw(
     # Without the DCS only the leader's own answer shows that it still leads.
     is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
     return Picture(updated_cluster, members, last_leader=cluster.leader_name or last_leader, is_led=is_led)
+
+
+def _last_to_lead(cluster: Cluster) -> str:
+    """Returns the last leader that the DCS records, or a member that was evidently promoted since and could not record it.
+
+    A recovery claims a timeline too, so without `/sync` a claim is no proof, and the rules do not go by it.
+    """
+    name = membership.last_leader(cluster)
+    claim = cluster.timeline_claim
+    if cluster.leader is not None or cluster.sync.leader or claim.timeline <= cluster.history.timeline:
+        return name
+    recorded, claimant = cluster.member(name), cluster.member(claim.member)
+    has_given_way = recorded is not None and recorded.role == Role.REPLICA
+    may_have_led = claimant is None or (claimant.state != State.RESTORED and (claimant.timeline or 0) >= claim.timeline)
+    return claim.member if has_given_way and may_have_led else name
 
 
 def _with_expectations(

@@ -111,13 +111,10 @@ def last_leader(cluster: Cluster) -> str:
     and `/history`.
     """
     last_promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
-    # Before its promotion a leader claims the next timeline's number in the DCS, and may end before it records the promotion
-    # in `/history`. The claim is outdated if the recorded leader has returned since. `/sync` shows that, or else its key.
+    # Before its promotion a leader claims the next timeline's number in the DCS, and writes `/sync`. It may lose the DCS
+    # before it records the promotion in `/history`.
     claim = cluster.timeline_claim
-    recorded = cluster.member(cluster.event_history.reported.leader)
-    has_given_way = recorded is not None and recorded.role == Role.REPLICA
-    is_latest = cluster.sync.leader == claim.member if cluster.sync.leader else has_given_way
-    is_unrecorded = claim.timeline > cluster.history.timeline and is_latest
+    is_unrecorded = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
     unrecorded_leader = claim.member if is_unrecorded else None
     return (
         cluster.leader_name

@@ -11,11 +11,11 @@ from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.event_history.events import EventHistory, Reported
 from pgctl.model.features.backups import BackupState, RepositoryState
-from pgctl.model.members.member import Member, MemberName, Role
+from pgctl.model.members.member import Member, MemberName, Role, State
+from pgctl.model.overview import pictures
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import StreamsToStop
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster, Revision
 from pgctl.model.wal.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
 from pgctl.model.wal.lsns import Lsn
@@ -113,8 +113,17 @@ def test_the_history_has_a_line_for_each_number_that_was_skipped() -> None:
     assert updated_history(stored, own._replace(timeline=3), "c", "now").timeline == 3
 
 
-@pytest.mark.parametrize(("role", "last_leader"), [(Role.REPLICA, "b"), (Role.PRIMARY, "a")])
-def test_an_unrecorded_promotion_names_the_last_leader_unless_the_former_one_has_returned(role, last_leader) -> None:
+@pytest.mark.parametrize(
+    ("members", "last_leader"),
+    [
+        ((Member("a", role=Role.REPLICA),), "b"),
+        ((Member("a", role=Role.REPLICA), Member("b", timeline=2)), "b"),
+        ((Member("a", role=Role.PRIMARY),), "a"),
+        ((Member("a", role=Role.REPLICA), Member("b", timeline=1)), "a"),
+        ((Member("a", role=Role.REPLICA), Member("b", timeline=2, state=State.RESTORED)), "a"),
+    ],
+)
+def test_the_views_name_the_member_of_an_unrecorded_promotion_as_the_last_leader(members, last_leader) -> None:
     events = EventHistory(reported=Reported("a", 1))
-    cluster = Cluster("prod", members=(Member("a", role=role),), event_history=events, timeline_claim=TimelineClaim(2, "b"))
-    assert membership.last_leader(cluster) == last_leader
+    cluster = Cluster("prod", members=members, event_history=events, timeline_claim=TimelineClaim(2, "b"))
+    assert pictures.draw(cluster).last_leader == last_leader
