@@ -22,7 +22,7 @@ from pgctl.cli.procedures import member_operations, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import LONGEST
 from pgctl.model.event_history.events import EventKind
-from pgctl.model.members.member import Member, Role
+from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.forecast import measured_downtime
@@ -79,6 +79,11 @@ def propose(
     (explanation,) = member_operations.explain(context, member)
     (status,) = member_operations.ask_status(context, [member])
     is_resumed = follow.has_recovery_target(status, to)
+    if is_resumed and cluster.settings.pause and status.state == State.STOPPED and explanation.running_job is None:
+        raise RequestRefused(
+            f"{member.name} has these data, but its server is stopped, and stays so in maintenance mode",
+            hint=f"Run `pgctl restart {cluster.scope} {member.name}`, and then this command again.",
+        )
     if is_resumed:
         recovery_plan = None
     elif recovery_plan is None:  # it had these data a moment ago

@@ -484,9 +484,11 @@ def _follow_late_standby(seen: Observation, result: MemberResult) -> Wait | Memb
     """Follows a standby whose server was still starting when its agent answered, until it serves."""
     name = result.member
     member = current_cluster(seen).member(name)
-    if member is None or not restarts.is_serving(seen.answer(name)):
-        return seen.wait_for_details("standby", f"{name} is still starting", restarts.longest_start(seen.keys)) or result
-    return result if restarts.has_failed_start(member) else MemberResult(name, Outcome.DONE, "restarted successfully")
+    if member is not None and restarts.has_failed_start(member):
+        return result
+    if seen.answer(name).reachable and seen.answer(name).state in (State.RUNNING, State.RESTORED):
+        return MemberResult(name, Outcome.DONE, "restarted successfully")
+    return seen.wait_for_details("standby", f"{name} is still starting", restarts.longest_start(seen.keys)) or result
 
 
 def _reports_own_restart(user: str, sent_at: str, earlier: set[Event], explanation: Explanation) -> bool:

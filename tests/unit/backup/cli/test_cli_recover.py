@@ -148,3 +148,15 @@ def test_only_a_standby_that_is_meant_to_stream_is_awaited():
     before = cluster(member("a"), member("b"), member("c", nostream=True), delayed, rebuilt)
     after = cluster(*before.members, member("joined"))
     assert [each.name for each in follow._standbys_not_streaming(before, after)] == ["b", "e"]
+
+
+def test_a_repetition_does_not_wait_for_a_server_that_maintenance_mode_keeps_stopped(monkeypatch):
+    report = report_document.read({"state": "stopped", "pgctl": {"restored_to": TO.isoformat()}})
+    stopped = PeerStatus("b", False, state="stopped", report=report)
+    monkeypatch.setattr(plan.survey, "ask_members", lambda *_, **__: Mock(answers=(), picture=Mock(members={})))
+    monkeypatch.setattr(plan, "_first_with_backup", lambda *_: (member("b"), None))
+    monkeypatch.setattr(plan.member_operations, "explain", lambda *_: (NO_EXPLANATION,))
+    monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (stopped,))
+    paused = THREE._replace(settings=THREE.settings._replace(pause=True))
+    with pytest.raises(PgctlError, match="stays so in maintenance mode"):
+        plan.propose(Mock(read_cluster=lambda _: paused), None, "b", TO, only=True, dry_run=False)
