@@ -189,7 +189,8 @@ def _last_to_lead(cluster: Cluster) -> str:
     claim = cluster.timeline_claim
     if cluster.leader is not None or cluster.sync.leader or claim.timeline <= cluster.history.timeline:
         return name
-    recorded, claimant = cluster.member(name), cluster.member(claim.member)
+    recorded = cluster.member(name)
+    claimant = cluster.member(claim.member)
     has_given_way = recorded is not None and recorded.role == Role.REPLICA
     may_have_led = claimant is None or (claimant.state != State.RESTORED and (claimant.timeline or 0) >= claim.timeline)
     return claim.member if has_given_way and may_have_led else name
