@@ -125,7 +125,7 @@ class Plan:
     version: int = 0
     """The servers' server_version_num, if it is not that of the modes."""
     is_never_slow: bool = False
-    """No start or promotion is slow by chance. It is for a history whose acts are timed to meet one."""
+    """No start or promotion is slow by chance. It is for a history that is timed, or whose acts are to meet one."""
     is_brief: bool = False
     """It heals as soon as clients commit after its acts, but no sooner than `after` seconds from their beginning. It ends as
     soon as all is in order. Acts that last for ever end with the healing."""

@@ -129,6 +129,7 @@ def draw(remedy: str, seed: int) -> Trial:
         rewinds=rng.random() < 0.75,
         first=NAMES[0],
         probes=remedy in ("fast_failover", "prewarming"),  # without them, chance decides when a lost standby is noticed
+        is_never_slow=True,
         after=12 * SETUP_TTL if remedy == "preferred_leader" else 10.0,
     )
 

@@ -61,6 +61,6 @@ def test_the_last_answer_of_a_dying_primary_does_not_prevent_the_failover():
     [({}, "promoted"), ({"failover_on_crash": False}, "started"), ({"mode": Mode.ASYNCHRONOUS}, "started")],
 )
 def test_a_long_crash_recovery_is_awaited_only_if_that_is_asked_for_or_saves_commits(crash, settings, opening):
-    outcome = played(replace(DIRTY, number=6.0), Act(8, crash, LEADER), **settings)
+    outcome = played(replace(DIRTY, number=6.0), Act(8, crash, LEADER), is_never_slow=True, **settings)
     assert openings(outcome) == ["made", opening]
     assert (longest_gap(outcome) < 2) == (opening == "promoted")

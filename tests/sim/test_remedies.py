@@ -30,7 +30,7 @@ def test_a_remedy_shortens_the_outage_that_it_is_for(remedy, seed):
 
 
 def start_of_promotion(outcome):
-    """How long the promotion then takes is drawn, and one in ten is slow."""
+    """How long the promotion then takes is drawn."""
     (start,) = (event for event in outcome.record.events if isinstance(event, JobStarted) and event.job == "Promote")
     return start
 
