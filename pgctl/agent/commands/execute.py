@@ -251,9 +251,12 @@ class CommandExecutor:
 
     def await_new_leader(self, command: Command[Any], request: FailoverRequest, former_leader: str | None) -> Reply | None:
         """Answers the command later, when another member is the leader or the request is closed."""
+        was_seen = False
 
         def find_reply(view: View) -> Reply | None:
-            return results.switchover_reply(view, self._switchover_close_reason, request, former_leader)
+            nonlocal was_seen
+            was_seen |= view.cluster is not None and view.cluster.failover_request is not None
+            return results.switchover_reply(view, self._switchover_close_reason, request, former_leader, was_seen=was_seen)
 
         self._switchover_close_reason = ""
         self._pending_replies.append(PendingReply(command, find_reply, depends_on_members=True))

@@ -13,11 +13,15 @@ _RELOAD_WITHIN = 3.0
 """Seconds after which a reload is answered although the server's files could not be written now."""
 
 
-def switchover_reply(view: View, close_reason: str, request: FailoverRequest, former_leader: str | None) -> Reply | None:
+def switchover_reply(
+    view: View, close_reason: str, request: FailoverRequest, former_leader: str | None, *, was_seen: bool = True
+) -> Reply | None:
     """Returns the reply to a switchover or failover, or None while its result is not known.
 
     It has succeeded once another member is the leader and, except in a standby cluster, has been promoted. It has failed if
     the request is gone from the DCS and the leader is the same; `close_reason` then says why, if that is known.
+
+    Until the request `was_seen` in a reading, one without it may just be older than its write.
     """
     cluster = view.cluster
     if cluster is None or cluster.leader is None:
@@ -30,7 +34,7 @@ def switchover_reply(view: View, close_reason: str, request: FailoverRequest, fo
             return None  # the request is still open
         # A request that another member has deleted does not call back a leader that is already stopping for it.
         is_stopping = cluster.leader_member is not None and cluster.leader_member.state in (State.STOPPING, State.STOPPED)
-        if not close_reason and (is_stopping or failover_requests.is_handing_over(view)):
+        if not close_reason and (is_stopping or not was_seen or failover_requests.is_handing_over(view)):
             return None
         return Reply(503, f"{failure}: {close_reason}" if close_reason else failure)
     member = cluster.leader_member

@@ -80,3 +80,9 @@ def test_work_that_goes_on_is_not_refused():
 def test_a_deleted_switchover_has_not_failed_while_its_leader_stops(state, has_failed):
     seen = view(cluster=Cluster("prod", leader=Leader("b", Revision(1)), members=(Member("b", state=state),)))
     assert (results.switchover_reply(seen, "", FailoverRequest("b", "c"), "b") is not None) is has_failed
+
+
+@pytest.mark.parametrize("was_seen", [True, False])
+def test_a_switchover_has_not_failed_because_an_older_reading_lacks_it(was_seen):
+    seen = view(cluster=Cluster("prod", leader=Leader("b", Revision(1)), members=(Member("b", state=State.RUNNING),)))
+    assert (results.switchover_reply(seen, "", FailoverRequest("b", "c"), "b", was_seen=was_seen) is not None) is was_seen
