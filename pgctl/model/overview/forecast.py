@@ -84,7 +84,10 @@ def of_switchover(
         return announcement._replace(loss=_loss_of_switchover(cluster, statuses, lost), keeps_commits=keeps_commits)
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
+    is_behind = cluster.leader is not None and bool(_lag(cluster, statuses, candidate).receive)
+    repairs = (f"Servers with WAL that {candidate} lacks must then be rewound or cloned.",) if is_behind else ()
     return announcement._replace(
+        steps=(*steps, *repairs),
         writes=announcement.writes if cluster.leader else _downtime_without_leader(candidate),
         loss=_wal_loss_of_failover(cluster, statuses, candidate) + also_lost,
         costs=(*costs, *_wal_costs_of_failover(cluster, statuses, candidate)),

@@ -141,7 +141,8 @@ def _was_repair_put_off(record: Record, ran: Ran, scope: str, name: str) -> bool
 
 def _must_follow(ran: Ran, name: str) -> bool:
     """Returns whether the member has to be rewound, as the operator was told."""
-    return announcements.has_step(ran.announcement, "All others follow it") or runs.has_replayed_remote_wal(ran, name)
+    is_announced = announcements.has_step(ran.announcement, f"All others follow it|WAL that (?!{name} )\\w+ lacks must")
+    return is_announced or runs.has_replayed_remote_wal(ran, name)
 
 
 def _restarts_for_each_request(effect: Effect, name: str) -> bool:
