@@ -263,7 +263,11 @@ def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     what = EventKind.DEMOTION if was_primary else EventKind.STOP
     event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
     if (stop := view.requested_stop) is not None:
-        events = _with_event(events, event._replace(at=event_time(view, stop.writes_refused_at or seen_at), by=stop.by))
+        # The write downtime counts from this event, and has begun earlier if the primary was recovering from a crash.
+        outage = view.recall(Outage)
+        crashed_at = outage.refused_since if outage.began_with_crash else None
+        at = event_time(view, crashed_at or stop.writes_refused_at or seen_at)
+        events = _with_event(events, event._replace(at=at, by=stop.by))
     elif was_fenced or (server.control is not None and server.control.cleanly_stopped):
         events = _with_event(events, event._replace(rule=AFTER_LEASE if was_fenced else "", noticed=True))
     return events._replace(last_running_phase=None)
