@@ -79,6 +79,8 @@ class _Request:
         """Patroni checks no value."""
         document = self._body
         if self._method == "PATCH":
+            if keys.CONFIG not in self._shared_store.rows:  # there is nothing to patch
+                return 503, "Service Unavailable"
             document, _ = merge.merge_patch(json.loads(self._shared_store.rows[keys.CONFIG].value), self._body)
             self._patroni.wake()
         with self._shared_store.changing:
