@@ -247,7 +247,10 @@ def of_restart(
     writes = WritesWait(NO_WAIT)
     # A sound start does not reach the default limit, but it may reach one that the operator has chosen.
     has_short_limit = bool(start_timeout) or 0 < cluster.settings.primary_start_timeout < Settings().primary_start_timeout
-    may_be_replaced = has_short_limit and not moves and may_fail_over(cluster)
+    # Patroni does not fall back to the former settings if its server fails to start with the new ones.
+    is_under_patroni = leader_runs_patroni(cluster, {answer.name: answer for answer in answers})
+    may_not_start = is_under_patroni and cluster.leader_member is not None and cluster.leader_member.pending_restart
+    may_be_replaced = (has_short_limit or may_not_start) and not moves and may_fail_over(cluster)
     for member in members:
         if member.name in unready:
             steps.append(f"{member.name} will be skipped.")
