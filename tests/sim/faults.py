@@ -55,7 +55,8 @@ def _is_alive(node: Node) -> bool:
 
 FIT: dict[str, Callable[[Node], bool]] = {
     **dict.fromkeys(("crash server", "stop server", "full disk", "hang server"), _runs),
-    **dict.fromkeys(("kill backend", "stray slots", "snapshot", "restore backup"), _is_up),
+    "kill backend": lambda node: _is_up(node) and not node.server.frozen,  # a frozen machine runs no crash recovery
+    **dict.fromkeys(("stray slots", "snapshot", "restore backup"), _is_up),
     **dict.fromkeys(
         ("restart", "reinitialize", "kill agent", "restart agent", "old fence record", "freeze agent", "stick loop"),
         _is_alive,

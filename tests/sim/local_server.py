@@ -602,6 +602,8 @@ class LocalServer:
         except ServerError:
             self.recover_interrupted_clone()
             raise
+        targets = self.world.recovery_targets
+        self.world.recovery_targets = {key: target for key, target in targets.items() if key[0] != self.node.name}
         self.model.cloning = False
         self.model.is_refused = False  # a base backup logs in as a stream does, so that fault was in the former data
         self.node.clones += 1

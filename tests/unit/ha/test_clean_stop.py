@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote, Restart, Stop
@@ -33,6 +34,13 @@ def test_a_requested_stop_names_who_asked():
     (event,) = own_events.observe(replace(view, requested_stop=RequestedStop("alice"))).recent_events
     assert event_text.describe(EventHistory(), event) == "The primary on a was stopped. Requested by alice."
     assert own_events.observe(view).recent_events[0].noticed
+
+
+def test_a_stop_that_ends_a_crash_recovery_is_dated_to_the_end_of_writes():
+    view = with_events(reader.read(["host a", "cluster pause", SHUT_DOWN]), OwnEvents(last_running_phase=Phase.PRIMARY))
+    view = with_events(view, Outage(refused_since=view.now - 7, was_serving=True, is_recovering=True))
+    (event,) = own_events.observe(replace(view, requested_stop=RequestedStop("alice", view.now))).recent_events
+    assert event.at == events.stamp(view.wall - 7)
 
 
 def test_the_stop_at_an_agents_exit_has_the_checkpoint_by_which_the_next_start_is_compared():
