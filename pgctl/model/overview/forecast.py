@@ -84,13 +84,16 @@ def of_switchover(
         return announcement._replace(loss=_loss_of_switchover(cluster, statuses, lost), keeps_commits=keeps_commits)
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
-    is_behind = cluster.leader is not None and bool(_lag(cluster, statuses, candidate).receive)
+    lag = _lag(cluster, statuses, candidate)
+    status = statuses.get(candidate)
+    reported_lag = lag if status is not None and status.reachable and status.lsn is not None else None
+    is_behind = cluster.leader is not None and bool(lag.receive)
     repairs = (f"Servers with WAL that {candidate} lacks must then be rewound or cloned.",) if is_behind else ()
     return announcement._replace(
         steps=(*steps, *repairs),
         writes=announcement.writes if cluster.leader else _downtime_without_leader(candidate),
-        loss=_wal_loss_of_failover(cluster, statuses, candidate) + also_lost,
-        costs=(*costs, *_wal_costs_of_failover(cluster, statuses, candidate)),
+        loss=_wal_loss_of_failover(cluster, candidate, reported_lag) + also_lost,
+        costs=(*costs, *_wal_costs_of_failover(cluster, candidate, reported_lag)),
     )
 
 
@@ -129,26 +132,23 @@ def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lo
     return loss_with_all_wal(lost)
 
 
-def _wal_costs_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> tuple[Cost, ...]:
+def _wal_costs_of_failover(cluster: Cluster, candidate: str, lag: WalLag | None) -> tuple[Cost, ...]:
     """Returns the WAL that a failover would lose. While a leader runs that figure always moves, so it may double."""
-    status = statuses.get(candidate)
-    if status is None or not status.reachable or status.lsn is None:
+    if lag is None:
         return (Cost("the loss of an unknown amount of WAL"),)
-    lag = _lag(cluster, statuses, candidate)
     lost_bytes = lag.receive or lag.at_least or 0
     margin = lost_bytes + _WAL_ON_ITS_WAY if cluster.leader is not None else 0
     return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)
 
 
-def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
+def _wal_loss_of_failover(cluster: Cluster, candidate: str, lag: WalLag | None) -> str:
     """Returns the sentences on the WAL that a manual failover to the candidate would lose.
 
-    `lag.receive` is the exact lag, or None if that is unknown. `lag.at_least` is a lower bound.
+    `lag` is None if the candidate has reported no position. `lag.receive` is the exact lag, or None if that is unknown.
+    `lag.at_least` is a lower bound.
     """
-    status = statuses.get(candidate)
-    if status is None or not status.reachable or status.lsn is None:
+    if lag is None:
         return f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
-    lag = _lag(cluster, statuses, candidate)
     if cluster.leader is not None:
         lower_bound = f"at least {show_bytes(lag.at_least)}" if lag.at_least else "unknown"
         return (

@@ -396,7 +396,7 @@ def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
         return WalLag()
     # The leader's slot follows only a standby that streams from the leader itself. A key from before the leader's promotion
     # does not show that: without its agent, the standby may still stream through the former leader.
-    is_outdated = (member.timeline or cluster.history.timeline) < cluster.history.timeline
+    is_outdated = 0 < (member.timeline or 0) < cluster.history.timeline
     is_direct = member.tags.replicatefrom in (None, cluster.leader_name)
     uses_slot = membership.is_streaming(member) and is_direct and not is_outdated
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
