@@ -14,7 +14,7 @@ _RELOAD_WITHIN = 3.0
 
 
 def switchover_reply(
-    view: View, close_reason: str, request: FailoverRequest, former_leader: str | None, *, was_seen: bool = True
+    view: View, close_reason: str, request: FailoverRequest, former_leader: str | None, *, was_seen: bool
 ) -> Reply | None:
     """Returns the reply to a switchover or failover, or None while its result is not known.
 

@@ -206,7 +206,7 @@ WISH = FailoverRequest("a", "b")
     (view(cluster=None), WISH, None, ""),
 ])  # fmt: skip
 def test_how_a_switchover_ended(seen: View, failover_request: FailoverRequest, status: int | None, text: str) -> None:
-    reply = results.switchover_reply(seen, "b lags", failover_request, "a")
+    reply = results.switchover_reply(seen, "b lags", failover_request, "a", was_seen=True)
     assert reply == (None if status is None else Reply(status, text))
 
 

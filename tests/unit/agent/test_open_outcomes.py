@@ -79,7 +79,7 @@ def test_work_that_goes_on_is_not_refused():
 @pytest.mark.parametrize(("state", "has_failed"), [(State.RUNNING, True), (State.STOPPING, False)])
 def test_a_deleted_switchover_has_not_failed_while_its_leader_stops(state, has_failed):
     seen = view(cluster=Cluster("prod", leader=Leader("b", Revision(1)), members=(Member("b", state=state),)))
-    assert (results.switchover_reply(seen, "", FailoverRequest("b", "c"), "b") is not None) is has_failed
+    assert (results.switchover_reply(seen, "", FailoverRequest("b", "c"), "b", was_seen=True) is not None) is has_failed
 
 
 @pytest.mark.parametrize("was_seen", [True, False])
