@@ -145,11 +145,11 @@ class Session:
         with self._time_limit(_CONNECT_TIMEOUT):
             self._connection: Any = psycopg2.connect(
                 port=port,
-                connect_timeout=_CONNECT_TIMEOUT,
+                async_=True,  # which implies autocommit
                 fallback_application_name="pgctl",
                 **{key: value for key, value in parameters.items() if value is not None},
             )
-        self._connection.autocommit = True
+            self._wait_for_server()
         self._connection.notices = self.notices
         self._commit_watch = libpq.CommitWatch(self._connection)
         libpq.keep_values_exact(self._connection, json_values.too_deep)
@@ -169,7 +169,7 @@ class Session:
         """
         self._outcome = Outcome.UNKNOWN
         with self._time_limit(timeout, cancels=True), self._connection.cursor() as cursor:
-            cursor.execute(sql)
+            self._execute_or_cancel(cursor, sql)
             # A cancel also ends a commit's wait for the synchronous standby. The server then warns, and reports success.
             if self._timed_out or self._interruption:
                 raise SqlTimeout(f"{_NO_ANSWER}, and a failover may lose what the statement has committed")
@@ -242,13 +242,11 @@ class Session:
     def _time_limit(self, timeout: float, *, cancels: bool = False) -> Iterator[None]:
         """Limits the block to `timeout` seconds (0: no limit), and turns psycopg2's errors into SqlError.
 
-        psycopg2 calls the wait callback whenever it would block. That callback is global, so only one session may run at a
-        time. Afterwards `_timed_out` says whether the limit was reached.
+        Afterwards `_timed_out` says whether the limit was reached.
         """
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
         self._timed_out = False
         self._interruption: KeyboardInterrupt | None = None
-        psycopg2.extensions.set_wait_callback(self._wait_or_cancel if cancels else self._wait_for_server)
         try:
             yield
         except psycopg2.Error as error:
@@ -264,29 +262,34 @@ class Session:
                 self._outcome = Outcome.REFUSED
             raise SqlError(f"a text is not valid {error.encoding}; name its encoding in PGCLIENTENCODING") from None
         finally:
-            psycopg2.extensions.set_wait_callback(None)
             if self._interruption is not None:
                 raise self._interruption
 
-    def _wait_or_cancel(self, connection: Any) -> None:
-        """Waits for a statement. One that is given up is cancelled, and gets a moment to end with an answer."""
+    def _execute_or_cancel(self, cursor: Any, sql: str) -> None:
+        """Sends a statement and waits for it. One that is given up is cancelled, and gets a moment to end with an answer."""
         try:
-            self._wait_for_server(connection)
+            cursor.execute(sql)  # within the try, because a signal may come as soon as the server has the statement
+            self._wait_for_server()
             return
         except KeyboardInterrupt as interruption:
             self._interruption = interruption
         except psycopg2.OperationalError:
             if not self._timed_out:
                 raise
-        libpq.begin_cancel(connection)
+        libpq.begin_cancel(self._connection)
         self._deadline = Instant(self._clock.now() + _CANCEL_TIMEOUT)
-        self._wait_for_server(connection)
+        try:
+            self._wait_for_server()
+        finally:
+            if self._connection.isexecuting():  # without its answer, the connection can take no other statement
+                self._connection.close()
 
-    def _wait_for_server(self, connection: Any) -> None:
+    def _wait_for_server(self) -> None:
         """Waits for the server until the deadline, because a frozen server does not enforce statement_timeout.
 
         Raises OperationalError after the deadline.
         """
+        connection = self._connection
         while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
             remaining_s = None if self._deadline is None else max(0.0, self._deadline - self._clock.now())
             read_fds = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []

@@ -25,13 +25,6 @@ from pgctl.cli.session import QueryResult
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
-@pytest.fixture(autouse=True)
-def deadline_of_the_command():
-    """The command sets a deadline for all sessions of its process, which is that of the tests here."""
-    yield
-    psycopg2.extensions.set_wait_callback(None)
-
-
 def at(cluster: FakeCluster, name: str, port: int, role: str) -> None:
     """Says that the member's server listens there."""
     cluster.member(name, role, conn_url=f"postgres://127.0.0.1:{port}/postgres")
@@ -253,6 +246,24 @@ def test_a_statement_that_is_given_up_is_cancelled(prod: FakeCluster, server: in
             terminal.signal(getattr(signal, how))
         code = terminal.end()
     assert (code, count(server, running), count(server, "pg_class WHERE relname = 'given_up'")) == (1, 0, 0), terminal.shown
+
+
+@pytest.mark.pg(">= 13")
+def test_a_signal_that_follows_the_sending_at_once_cancels_the_statement(server: int) -> None:
+    running = "pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep(501)%'"
+
+    class InterruptedCursor(psycopg2.extensions.cursor):
+        def execute(self, sql):
+            super().execute(sql)
+            while not count(server, running):
+                time.sleep(0.05)
+            raise KeyboardInterrupt
+
+    with session.Session("127.0.0.1", server, session.Login("agent", None, "postgres")) as opened:
+        opened._connection.cursor_factory = InterruptedCursor
+        with pytest.raises(KeyboardInterrupt):
+            opened.run("SELECT pg_sleep(501)")
+    assert count(server, running) == 0
 
 
 @pytest.mark.pg(">= 13")
