@@ -199,15 +199,17 @@ def test_a_slot_that_is_copied_while_transactions_overlap_skips_none(pair: tuple
 
 
 @pytest.mark.pg("< 16")
-def test_a_slot_whose_snapshot_is_removed_while_it_is_copied_is_left_for_later(
-    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("moves", "copies"), [(1, ["feed"]), (99, [])])
+def test_a_slot_whose_snapshot_is_removed_while_it_is_copied_is_read_again_or_left_for_later(
+    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch, moves: int, copies: list[str]
 ) -> None:
     alpha, beta = pair
     read_slot_files = slot_copy.read_slot_files
+    checkpoints = iter([3] * moves)
 
     def read_and_move_on(*arguments):
         slot_files = read_slot_files(*arguments)
-        for _ in range(3):
+        for _ in range(next(checkpoints, 0)):
             alpha.sql("CHECKPOINT")
             changes(alpha)
         return slot_files
@@ -216,7 +218,7 @@ def test_a_slot_whose_snapshot_is_removed_while_it_is_copied_is_left_for_later(
         assert beta.caught_up(alpha)
     monkeypatch.setattr(slot_copy, "read_slot_files", read_and_move_on)
     beta.server.restart(conf_of(beta, alpha), deadline=soon())
-    assert beta.look().slots == ()
+    assert [slot.name for slot in beta.look().slots] == copies
 
 
 @pytest.mark.pg(">= 15")

@@ -28,6 +28,8 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 _QUERY_TIMEOUT_S = 5.0
+_COPY_ATTEMPTS = 3
+"""A later copy costs another restart. A slot's restart_lsn moves only every few seconds, so a second attempt seldom fails."""
 _MAX_SLOT_FILE_BYTES = 1 << 20
 _READ_SLOTS = """
 SELECT slot_name, restart_lsn, pg_read_binary_file('pg_replslot/' || slot_name || '/state', 0, %s, false),
@@ -92,16 +94,25 @@ def copy_missing(instance: Instance, conf: ServerConfig) -> None:
     if not names or conf.leader is None:
         return
     try:
-        for slot_file in read_slot_files(instance, conf.leader, names):
-            if not ensure_snapshot(instance, conf.leader, slot_file.name, lsns.parse(slot_file.restart_lsn)):
-                log.info("logical slot %s has advanced while it was copied, and is copied later", slot_file.name)
-                continue
-            _write_slot_file(instance, slot_file)
-            log.info(
-                "copied logical slot %s from %s  restart_lsn=%s", slot_file.name, conf.leader.name, slot_file.restart_lsn
-            )
+        for _ in range(_COPY_ATTEMPTS):
+            names = _copy(instance, conf.leader, names)
+            if not names:
+                return
+        log.info("logical slots keep advancing while they are copied, and are copied later  slots=%s", ",".join(names))
     except ServerError as error:
         log.warning("%s", error.with_hint)
+
+
+def _copy(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Copies these slots, and returns those that advanced between the reading of their file and of their snapshot."""
+    advanced = []
+    for slot_file in read_slot_files(instance, leader, names):
+        if ensure_snapshot(instance, leader, slot_file.name, lsns.parse(slot_file.restart_lsn)):
+            _write_slot_file(instance, slot_file)
+            log.info("copied logical slot %s from %s  restart_lsn=%s", slot_file.name, leader.name, slot_file.restart_lsn)
+        else:
+            advanced.append(slot_file.name)
+    return tuple(advanced)
 
 
 def ensure_snapshot(instance: Instance, leader: Upstream, name: str, restart_lsn: Lsn) -> bool:
