@@ -26,6 +26,7 @@ from pgctl.ha.failover import (
     serving,
     succession,
     switchover,
+    takeover,
     vote,
 )
 from pgctl.ha.lease import failsafe
@@ -85,6 +86,8 @@ def _choose_peers(view: View) -> AskPeers | None:
         return AskPeers(candidates.electorate(view))
     if _has_stopped_to_hand_over(view, situation_now):
         return switchover.members_to_ask(view)
+    if takeover.is_failover_held_up_by_server(view):
+        return AskPeers(candidates.electorate(view))
     restarts_in_pause = situation_now in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     is_about_to_start = situation_now is Situation.LAME or restarts_in_pause
     if is_about_to_start and (own_data.may_have_lost_wal(view) or own_data.has_lost_own_wal(view)):

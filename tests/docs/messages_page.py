@@ -102,7 +102,7 @@ EVENTS = (
     event("start", rule="cut.45"),
     *(event("start", "db3", rule=rule) for rule in ("cut.16", "down.70", "down.55", "down.67", "cut.50", "restored.70")),
     event("start", "db3", failed="the port 5432 is in use  hint: Stop the program that uses it."),
-    *stops("stop", "lead.28", "lead.30", "follow.15", "lame.03", "shutdown"),
+    *stops("stop", "lead.28", "lead.29", "lead.30", "follow.15", "lame.03", "shutdown"),
     event("demotion", rule="fence", noticed=True),
     event("stop", noticed=True),
     event("crash", why='PANIC: could not fsync file "base/5/16384": Input/output error'),

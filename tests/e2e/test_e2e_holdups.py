@@ -1,5 +1,6 @@
 """Nothing holds up a promotion, a switchover or a commit: no query, no consumer, no slow or delayed standby."""
 
+import os
 import shutil
 import signal
 from collections.abc import Iterator
@@ -431,3 +432,43 @@ def refusal(cluster: Cluster, name: str) -> str:
     except psycopg2.OperationalError as error:
         return str(error)
     return ""
+
+
+@pytest.mark.slow
+def test_a_failover_to_a_candidate_that_cannot_catch_up_is_carried_out(build: Build) -> None:
+    cluster = build({"primary_stop_timeout": 3, "postgresql": {"parameters": PATIENT}}, nodes=2).start()
+    leader, (candidate,) = cluster.wait_leader(), cluster.replicas()
+    ((sender,),) = cluster.query(leader, "SELECT pid FROM pg_stat_replication")
+    send_all([sender], signal.SIGSTOP)
+    try:
+        cluster.query(leader, "CREATE TABLE wide AS SELECT generate_series(1, 200000)")
+        done = cluster.pgctl("failover", "--candidate", candidate, "--force", timeout=120)
+    finally:
+        send_all([sender], signal.SIGCONT)
+    assert done.returncode == 0 and cluster.wait_leader(other_than=leader) == candidate, done
+    assert "will be lost" in done.stderr
+    cluster.wait_healthy()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["resume", "pause"])
+def test_a_failover_does_not_wait_for_a_crash_recovery_that_does_not_end(build: Build, mode: str) -> None:
+    cluster = build(nodes=2).start()
+    leader, (candidate,) = cluster.wait_leader(), cluster.replicas()
+    assert cluster.pgctl(mode, "--wait").returncode == 0
+    ((data_dir, walwriter),) = cluster.query(
+        leader, "SELECT current_setting('data_directory'), pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"
+    )
+    # Recovery reads this file, and a pipe lets it wait.
+    origins = Path(data_dir, "pg_logical", "replorigin_checkpoint")
+    origins.unlink()
+    os.mkfifo(origins)
+    send_all([walwriter], signal.SIGKILL)
+    with origins.open("wb"):
+        origins.unlink()
+        cluster.wait("it recovers", lambda: cluster.member(leader).state == "starting")
+        done = cluster.pgctl("failover", "--candidate", candidate, "--force", timeout=120)
+    assert done.returncode == 0 and cluster.wait_leader(other_than=leader) == candidate, done
+    assert "does not come up or answer: kill it" in cluster.log(leader) and not cluster.writable(leader)
+    assert cluster.pgctl("resume").returncode == 0
+    cluster.wait_healthy()

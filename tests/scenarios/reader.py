@@ -69,6 +69,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         unready 5                                   seconds since another member could not take over yet
         vanished 2                                  seconds since the leader lock was found gone before its lease had ended
         unfenced                                    the former leader's last key showed a primary in a pause
+        successor b                                 a request named this member while the server here ran as a primary
         added c                                     the standby that was made synchronous for a switchover
         withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
@@ -89,7 +90,7 @@ from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
-from pgctl.ha.failover.failover_requests import DueRequest, Handover
+from pgctl.ha.failover.failover_requests import DueRequest, Handover, RequestedSuccessor
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.serving import Serving
 from pgctl.ha.irreversible import Withheld
@@ -782,6 +783,7 @@ def memory(draft: Draft, words: Words) -> None:
         LockRefusals(words.number("refusals") or 0, "it cannot be taken yet"),
         ForeignTimeline(words.number("foreign")),
         Handover(words.value("handover") or None, ago("offered")),
+        RequestedSuccessor(words.value("successor") or None),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),

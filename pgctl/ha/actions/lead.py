@@ -207,7 +207,7 @@ def stop_stuck(view: ReadView) -> Plan:
 
 
 def end_recovery(view: ReadView) -> Plan:
-    """Kills a server in crash recovery, as a stop would wait for its disk. The next cycle finds it down, and gives way."""
+    """Kills a server that is not up, as a stop would wait for its disk. The next cycle finds it down, and gives way."""
     assert view.server.postmaster is not None
     cancel_start = (CancelJob("another member can take over"),) if view.running is not None else ()
     return Plan(

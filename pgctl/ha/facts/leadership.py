@@ -148,6 +148,15 @@ def switchover_failed(view: ReadView) -> bool:
     return is_switchover and server_facts.server_down(view) and not wal_arrives
 
 
+@fact(
+    "a requested failover waits for the server here, which is not up",
+    "no requested failover waits for the server here, or its candidate is not eligible",
+    _show_request,
+)
+def failover_held_up(view: ReadView) -> bool:
+    return takeover.is_failover_held_up_by_server(view) and view.peers is not None and takeover.refusal(view) is None
+
+
 @fact("a switchover is being prepared that is no longer requested", "no outdated switchover is being prepared")
 def preparation_outdated(view: ReadView) -> bool:
     """The job that stops the primary for a switchover first prepares that beside the server, and can then be cancelled."""

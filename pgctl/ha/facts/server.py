@@ -179,6 +179,11 @@ def server_down(view: View) -> bool:
     return view.server.phase is Phase.DOWN
 
 
+@fact("the server's postmaster runs", "no postmaster is known to run", show_phase)
+def killable(view: View) -> bool:
+    return view.server.running and view.server.postmaster is not None
+
+
 @fact("the primary was shut down cleanly", "the server was not shut down cleanly as a primary", show_control)
 def cleanly_stopped(view: View) -> bool:
     return view.server.phase is Phase.DOWN and view.server.shutdown_lsn is not None

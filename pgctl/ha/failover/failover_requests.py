@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -40,6 +40,12 @@ class Handover(NamedTuple):
     """The primary has written its shutdown checkpoint at this position."""
 
 
+class RequestedSuccessor(NamedTuple):
+    """The member that an operator has asked to take over while the server here ran, or started, as a primary."""
+
+    name: str | None = None
+
+
 NO_HANDOVER = Handover()
 """An action stores this in the memory to forget a handover that has ended or failed."""
 
@@ -66,6 +72,24 @@ def observe_handover(view: View) -> Handover:
     if view.leads and view.server.shutdown_lsn is not None:
         return handover._replace(shutdown_lsn=view.server.shutdown_lsn)
     return handover
+
+
+def observe_successor(view: View) -> RequestedSuccessor:
+    """Returns the memory of the requested successor. It outlasts the request, which is closed after the promotion.
+
+    It ends with this run of the server, so that an operator may start a former primary again to copy its commits.
+    """
+    if view.server.phase not in RUNNING or view.server.phase is Phase.STANDBY:
+        return RequestedSuccessor()
+    request = view.cluster.failover_request if was_read(view) and is_due(view) else None
+    if request is not None and request.candidate and request.candidate != view.me:
+        return RequestedSuccessor(request.candidate)
+    return RequestedSuccessor() if view.leads else view.recall(RequestedSuccessor)
+
+
+def is_replaced_on_request(view: View) -> bool:
+    """Returns whether the member that an operator has asked to take over from the server here is the leader now."""
+    return was_read(view) and view.another_leads and view.cluster.leader_name == view.recall(RequestedSuccessor).name
 
 
 def is_handing_over(view: View) -> bool:

@@ -9,7 +9,7 @@ its connection a moment before. So the leader releases the lock only when an eli
 2. If still none has all WAL after ANSWER_WITHIN, the primary starts again. That costs seconds of write downtime and no data.
    With a free lock, the other members would wait for a candidate that cannot take over.
 
-A requested failover accepts losses, so it is carried out in either case.
+A requested failover accepts losses, so it is carried out in either case, and also if the stop had to be forced.
 
 Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean shutdown and its walsenders).
 """

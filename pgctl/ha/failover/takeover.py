@@ -21,7 +21,7 @@ from pgctl.ha.failover import candidates, failover_requests
 from pgctl.ha.failover.failover_requests import DueRequest
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
-from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.jobs import StartPrimary, Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history.events import BY_AGENT_EXIT
 from pgctl.model.failover import election, failover_outcome, hazards, sites, sync_candidate
@@ -206,6 +206,21 @@ def is_failover_by_key(view: ReadView, request: FailoverRequest) -> bool:
     if key is None or request.switchover or request.restored_to or not view.peers or any(peer.state for peer in view.peers):
         return False
     return election.blocker(_election(view, request), election.stored_status(key), Assume.ENOUGH_WAL) is None
+
+
+def is_failover_held_up_by_server(view: ReadView) -> bool:
+    """Returns whether a manual failover waits for this leader's server, which is not up and so cannot be stopped cleanly.
+
+    The server gets a moment to come up, because a clean stop would give the candidate all WAL. A point-in-time recovery
+    waits longer, because only this server can archive the WAL that the recovery gives up.
+    """
+    request = view.cluster.failover_request
+    if request is None or request.switchover or request.restored_to or not failover_requests.is_due(view) or not view.leads:
+        return False
+    another_job_runs = view.running is not None and not isinstance(view.running.job, StartPrimary)
+    if another_job_runs or view.server.phase not in (Phase.DOWN, Phase.STARTING, Phase.HUNG):
+        return False
+    return failover_requests.is_handing_over(view) or view.since(view.recall(DueRequest).since) >= election.CATCH_UP_WITHIN
 
 
 def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:

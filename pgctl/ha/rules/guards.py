@@ -10,7 +10,7 @@ situation, or under its first id if it has none for that situation.
 
 from pgctl.ha.actions import lead, reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
-from pgctl.ha.failover import superseded
+from pgctl.ha.failover import failover_requests, superseded
 from pgctl.ha.remembered.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.rules import outage, resigning, serving, waits
@@ -38,8 +38,8 @@ def accepts_writes(view: View) -> bool:
 def accepts_writes_soon(view: View) -> bool:
     """Also holds during the crash recovery of a primary that another member, or the partner, has replaced."""
     starts_as_primary = view.server.phase is Phase.STARTING and not (view.server.standby_signal or view.server.to_recover)
-    is_replaced = situation(view) is Situation.FOLLOW or superseded.is_superseded(view)
-    return accepts_writes(view) or (starts_as_primary and is_replaced)
+    is_replaced_by_member = situation(view) is Situation.FOLLOW or failover_requests.is_replaced_on_request(view)
+    return accepts_writes(view) or (starts_as_primary and (is_replaced_by_member or superseded.is_superseded(view)))
 
 
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
@@ -47,8 +47,10 @@ def deposed(view: View) -> bool:
     """Holds if the data is at a recovery target, or if the DCS shows another leader or another system identifier."""
     if cluster.detached(view):
         return True
-    if view.cluster is None or cluster.paused(view):  # in a pause, the operator is in charge of the servers
+    if view.cluster is None:
         return False
+    if cluster.paused(view):  # the operator is in charge of the servers, and only a failover is an order to stop this one
+        return failover_requests.is_replaced_on_request(view)
     return server.another_leads(view) or cluster.foreign_data(view) or _has_lock_after_successor(view)
 
 
@@ -175,7 +177,7 @@ def cluster_superseded(view: View) -> bool:
 
 GUARDS = (
     local_rule(
-        "follow.10 restored.10 upgrade.10 alien.05",
+        "follow.10 restored.10 upgrade.10 alien.05 resting.20",
         "the server accepts writes or is about to, and this member is not the leader: stop it",
         [accepts_writes_soon, deposed, ~jobs.busy],
         stop_deposed,
@@ -240,6 +242,12 @@ GUARDS = (
         "lead.28 job.24",
         "the primary recovers from a crash, and a failover is quicker and loses nothing: kill it",
         [leadership.recovery_too_slow],
+        lead.end_recovery,
+    ),
+    rule(
+        "lead.29 job.35 paused.25",
+        "a failover is requested, and the server does not come up or answer: kill it",
+        [leadership.failover_held_up, server.killable],
         lead.end_recovery,
     ),
     # This comes before race.20, because a primary that was replaced meanwhile must not get the lock back.

@@ -14,6 +14,12 @@ LAME = (
     # This comes first, because the server is down on purpose. Every rule below would start it or release the lock.
     common.hand_over("lame.10"),
     rule(
+        "lame.11",
+        "a failover is requested, and the server is down without a clean handover: release the leader lock",
+        [leadership.failover_held_up],
+        lead.release,
+    ),
+    rule(
         "lame.17",
         "the required watchdog cannot be used: release the leader lock",
         [server.watchdog_failed],

@@ -1,7 +1,8 @@
 """The cluster is paused, and this member does not hold the leader lock.
 
 The agent leaves the server as it is, running or not, and carries out requests: a restart, which also starts a server that is
-down, a reinitialization, or a failover to this member. Without a leader, a running primary acquires the leader lock.
+down, a reinitialization, or a failover to this member. Without a leader, a running primary acquires the leader lock. A guard
+stops a primary that a requested failover has replaced.
 
 Data that has diverged is not rewound, not even for a restart. A pause is how an operator keeps it, to copy its commits.
 """

@@ -37,7 +37,7 @@ _STANDBY_RECOVERY_RULES = frozenset({"restored.30", "restored.55"})
 """These rules recover a standby, which stays at its recovery target until a promotion begins another timeline."""
 
 _STOP_REASONS_BY_RULE_GROUP = {
-    "follow.10 restored.10": "it accepted writes while another member was the leader",
+    "follow.10 restored.10 resting.20": "it accepted writes while another member was the leader",
     "upgrade.10": "the cluster continued with another major version",
     "alien.05": "it accepted writes with the data of another cluster",
     "lead.05": "the other cluster of the pair was promoted",
@@ -48,6 +48,7 @@ _STOP_REASONS_BY_RULE_GROUP = {
     AT_AGENT_EXIT: "its agent was shutting down",
     "lead.15": "the required watchdog could not be used ({why})",
     "lead.25 lead.27 follow.16 standby_lead.27": "it no longer served clients ({why})",
+    "lead.29 job.35 paused.25": "a failover was requested, and it did not come up or answer",
     "lead.28 job.24": "it had crashed, and a failover was quicker than its recovery",
     "lead.30": "it did not answer, or did not start in time",
     "follow.15 standby_lead.30": "it did not answer",

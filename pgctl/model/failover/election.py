@@ -487,8 +487,10 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     cluster = election.cluster
     is_requested = election.request is not None
     if is_requested and _has_other_leader(election, member):
-        # The leader sends the remaining WAL as it stops. Writes wait meanwhile, so the lag is limited all the same.
-        return cluster.settings.maximum_lag_on_failover
+        # The leader sends the remaining WAL as it stops. Writes wait meanwhile, so a switchover limits the lag all the same.
+        # A manual failover is the way to a member that cannot catch up, but Patroni's leader would refuse it.
+        leader_runs_patroni = election.leader is not None and election.leader.patroni
+        return None if _accepts_losses(election) and not leader_runs_patroni else cluster.settings.maximum_lag_on_failover
     is_standby_cluster = cluster.settings.standby_cluster is not None
     if is_requested or (election.follows_switchover and not is_standby_cluster):
         # No leader is left to send the remaining WAL, so a switchover allows no lag. A standby cluster has no writes of its

@@ -21,11 +21,12 @@ def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]
     """Returns the names of the standbys that stream from the current leader, and of those that should but do not yet.
 
     A member should stream if it streamed `before`, or was the leader then. Members that are not meant to stream now, such as
-    a delayed standby, are in neither list.
+    a delayed standby, are in neither list. Nor is a leader whose server was not up in maintenance mode: nothing starts it.
     """
     streamed_before = {member.name for member in before.members if is_streaming(member)}
     exempt = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
-    in_service_before = {*streamed_before, before.leader_name}
+    stays_down = now.settings.pause and before.leader_member is not None and before.leader_member.state != State.RUNNING
+    in_service_before = streamed_before if stays_down else {*streamed_before, before.leader_name}
     expected = sorted(name for name in in_service_before - exempt if name and name != now.leader_name)
     timeline = now.leader_member.timeline if now.leader_member else None
     streaming = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}

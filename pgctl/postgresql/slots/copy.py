@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 
 _QUERY_TIMEOUT_S = 5.0
 _COPY_ATTEMPTS = 3
-"""A later copy costs another restart. A slot's restart_lsn moves only every few seconds, so a second attempt seldom fails."""
+"""A later copy costs another restart. A restart_lsn moves only every few seconds, so a second attempt seldom fails."""
 _MAX_SLOT_FILE_BYTES = 1 << 20
 _READ_SLOTS = """
 SELECT slot_name, restart_lsn, pg_read_binary_file('pg_replslot/' || slot_name || '/state', 0, %s, false),

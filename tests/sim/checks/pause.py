@@ -7,7 +7,7 @@ from tests.sim.record import JobStarted, Record
 ORDERED = {
     "cut.05", "cut.07",
     "paused.60", "paused.67", "paused.68", "paused.75",
-    "resting.40", "resting.75", "resting.78", "resting.80", "resting.85",
+    "resting.20", "resting.40", "resting.75", "resting.78", "resting.80", "resting.85",
     "restored.30", "restored.40", "restored.57", "restored.60", "restored.62",
 }  # fmt: skip
 """Rules that do what an order says, or bring back the server that an order stopped."""

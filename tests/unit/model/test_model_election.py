@@ -80,6 +80,12 @@ def test_how_much_wal_may_be_missing_depends_on_the_election(changes, expected):
     assert [reason(held, member(**changes)) for held in ELECTIONS.values()] == expected
 
 
+@pytest.mark.parametrize(("leader_runs_patroni", "expected"), [(False, None), (True, Reason.LAG)])
+def test_a_manual_failover_from_a_running_leader_accepts_any_lag_unless_that_runs_patroni(leader_runs_patroni, expected):
+    leader = replace(primary(b=Lsn(0)), patroni=leader_runs_patroni)
+    assert reason(Election(LED, FailoverRequest(None, "b"), leader), member(lsn=FAR)) is expected
+
+
 def test_only_a_manual_failover_may_promote_a_standby_that_is_not_synchronous():
     found = [reason(held._replace(cluster=held.cluster._replace(**SYNC)), member("c")) for held in ELECTIONS.values()]
     assert found == [Reason.NOT_SYNCHRONOUS, Reason.NOT_SYNCHRONOUS, Reason.NOT_SYNCHRONOUS, None]

@@ -184,7 +184,10 @@ def test_without_a_leader_the_timeline_of_an_earlier_look_counts() -> None:
 def test_a_dry_run_objects_to_what_the_leader_would_wait_for_in_vain() -> None:
     old = {"b": answered(live=False, lsn=Lsn(1))}
     (found,) = failover_checks.rejections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
-    assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover. Try again when b streams and has caught up."
+    assert found.hint == (
+        "b is 9.5 MB behind, more than maximum_lag_on_failover. Try again when b streams and has caught up. "
+        "`pgctl failover prod b` promotes it now, and may lose commits."
+    )
 
 
 @pytest.mark.parametrize(("cluster", "leader"), [(LEADERLESS, {}), (THREE, {"a": PeerStatus("a", False)})])
