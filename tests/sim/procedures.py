@@ -92,7 +92,9 @@ class Procedures:
             work()
             del self._to_do[0]
 
-    def _spawn(self, work: Callable[[], object]) -> None:
+    def _spawn(self, work: Callable[[], object], after: float | None = None) -> None:
+        """Begins the work now, or `after` so many seconds. `finish` also waits for work that has not begun."""
+
         def counted() -> None:
             try:
                 work()
@@ -100,7 +102,11 @@ class Procedures:
                 self._unfinished -= 1
 
         self._unfinished += 1
-        self._process.spawn("person", counted)
+        begin = partial(self._process.spawn, "person", counted)
+        if after is None:
+            begin()
+        else:
+            self._world.in_thread(after, begin)
 
     def finish(self) -> None:
         """Runs the world until all work has ended, follows the advice of `status`, and undoes what is left."""
@@ -171,7 +177,7 @@ class Procedures:
 
     def _try(self, act: Act, words: tuple[str, ...], answers_at: float) -> Ran:
         if act.other == modes.TWICE:
-            self._world.in_thread(act.number, partial(self._spawn, partial(self._run, words)))
+            self._spawn(partial(self._run, words), after=act.number)
         return self._react(self._run(words, act.caller, answers_at), act)
 
     def _react(self, ran: Ran, act: Act) -> Ran:

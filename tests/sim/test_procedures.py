@@ -302,3 +302,10 @@ def test_a_restart_of_many_clusters_announces_the_second_turn_of_a_late_standby(
     assert any(
         "c will be restarted once more" in " ".join(each.announcement.steps) for each in events if isinstance(each, Ran)
     )
+
+
+def test_a_run_that_is_yet_to_be_repeated_ends_before_the_healing():
+    act = Act(2.0, "pgctl pause", LEADER, 2.0, other=modes.TWICE, number=20.0)
+    outcome = run(1, Plan(9.0, "", (act,), after=0.0, first="a"))
+    pauses = [each for each in outcome.record.events if isinstance(each, Ran) and each.procedure == "pause"]
+    assert not outcome.violations and [each.at < outcome.record.healed_at for each in pauses] == [True, True]
