@@ -1,5 +1,7 @@
 """Histories in which the operator meets Patroni. With seed 1 b is the first leader."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.sim import modes
@@ -56,3 +58,13 @@ def test_a_value_that_keeps_the_voters_of_an_emptied_dcs_down_is_overridden_on_t
     outcome = run(63000404, Plan(15.0, "", acts, Mode.QUORUM, patroni=(("b", VERSIONS[0]), ("c", VERSIONS[0]))))
     assert not outcome.violations, shorter(outcome)
     assert "b: the operator overrides shared_buffers" in "\n".join(outcome.story)
+
+
+def test_the_waits_for_a_delayed_standby_and_for_a_cascade_overlap():
+    tags = (("b", "nofailover", True), ("b", "nosync", True), ("c", "replicatefrom", "a"), ("d", "replicatefrom", "a"))
+    plan = Plan(30.0, "", (Act(2.0, "pgctl switchover", LEADER),), Mode.QUORUM, count=2, after=0.0, tags=tags, first="a")
+    plan = replace(plan, members=tuple("abcd"), patroni=tuple((name, VERSIONS[0]) for name in "abcd"), delayed=("b",))
+    outcome = run(74000606, plan)
+    assert not outcome.violations, shorter(outcome)
+    (ran,) = (each for each in outcome.record.events if isinstance(each, Ran))
+    assert ran.code == 0 and ran.idle > 2 * ran.effects["sim"].before.loop_wait

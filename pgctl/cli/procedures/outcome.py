@@ -33,6 +33,10 @@ _MIN_REPORT_WAIT = 20.0
 """The keys get at least so many seconds, because on a busy host a cycle takes much longer than a short `loop_wait`."""
 _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
 """These checks have findings for a moment after a server has started."""
+_REPLAY = "replay"
+"""The subject of the wait for standbys that may be delayed."""
+_CASCADE = "cascade"
+"""The subject of the wait for standbys that return to their upstream."""
 
 
 class ServiceResult(NamedTuple):
@@ -93,7 +97,7 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
     if not names:
         return None
-    return seen.wait_for_details("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
+    return seen.wait_for_details(_REPLAY, f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
 
 
 def _await_cascade_under_patroni(seen: Observation) -> Wait | None:
@@ -108,7 +112,10 @@ def _await_cascade_under_patroni(seen: Observation) -> Wait | None:
     returning = [each.name for each in cluster.members if each.name in standbys and each.tags.replicatefrom in standbys]
     if not returning or leader is None or not cluster.synchronous or not seen.answer(leader).patroni:
         return None
-    return seen.wait_for_details("cascade", f"{returning[0]} returns to its upstream", 2 * cluster.settings.loop_wait)
+    # Patroni's cycles have gone on while the command waited in vain for a standby that may be delayed.
+    waited_before = max(0.0, seen.since(_CASCADE).at - seen.since(_REPLAY).at)
+    longest = 2 * cluster.settings.loop_wait - waited_before
+    return seen.wait_for_details(_CASCADE, f"{returning[0]} returns to its upstream", longest)
 
 
 def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> str | None:
