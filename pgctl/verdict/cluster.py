@@ -118,6 +118,9 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
         elif idle := [member.name for member in due if _cannot_replay_limit(reading, member)]:
             remedy = f"if WAL reaches {show_list(idle)} again, run `{remedy}`"
+        elif idle := [member.name for member in due if _may_lack_wal_for_limit(reading, member)]:
+            condition = f"if a limit such as max_connections is lowered, wait until WAL reaches {show_list(idle)} again"
+            remedy = f"{condition}, and then run `{remedy}`"
         elif all(_may_await_delayed_limit(reading, member) for member in due):
             remedy = f"if a standby is delayed, wait until it has replayed the primary's restart, and then run `{remedy}`"
         yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
@@ -129,8 +132,17 @@ def _is_silent(reading: Reading, name: str) -> bool:
 
 def _cannot_replay_limit(reading: Reading, member: Member) -> bool:
     """Returns whether a standby must first replay a lowered limit, and lacks the stream that would bring it."""
-    gets_no_wal = member.name in reading.picture.without_wal(among=reading.picture.members)
-    return gets_no_wal and restarts.are_all_blocked(member.pending_restart_reason)
+    return _gets_no_wal(reading, member) and bool(restarts.blocked_limits(member))
+
+
+def _may_lack_wal_for_limit(reading: Reading, member: Member) -> bool:
+    """Returns whether that may be so for a standby of Patroni, which does not say which limits are blocked."""
+    answer = reading.answer_by_name.get(member.name)
+    return answer is not None and answer.patroni and restarts.may_lower_limits(member) and _gets_no_wal(reading, member)
+
+
+def _gets_no_wal(reading: Reading, member: Member) -> bool:
+    return member.name in reading.picture.without_wal(among=reading.picture.members)
 
 
 def _may_await_delayed_limit(reading: Reading, member: Member) -> bool:

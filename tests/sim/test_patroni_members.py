@@ -68,3 +68,28 @@ def test_the_waits_for_a_delayed_standby_and_for_a_cascade_overlap():
     assert not outcome.violations, shorter(outcome)
     (ran,) = (each for each in outcome.record.events if isinstance(each, Ran))
     assert ran.code == 0 and ran.idle > 2 * ran.effects["sim"].before.loop_wait
+
+
+MAY_FAIL = "b gets no WAL, so its restart may fail"
+FAILS = "b gets no WAL, so it cannot replay"
+
+
+@pytest.mark.parametrize(
+    ("version", "changes", "codes", "warning"),
+    [
+        (OLD, (modes.LOWER_LIMIT,), (0, 1), MAY_FAIL),
+        (OLD, (modes.CHANGE_SIZE,), (0, 0), MAY_FAIL),
+        (VERSIONS[0], (modes.LOWER_LIMIT,), (1, 1), FAILS),
+        (VERSIONS[0], (modes.CHANGE_SIZE,), (0, 0), None),
+        (None, (modes.LOWER_LIMIT, modes.CHANGE_SIZE), (1, 1), FAILS),
+    ],
+)
+def test_a_restart_announces_that_a_standby_without_wal_keeps_its_limit(version, changes, codes, warning):
+    acts = (*(Act(1, change, "b", 1.0) for change in changes), Act(15, modes.PENDING, "a", 2.0))
+    plan = Plan(9.0, "", acts, after=0.0, first="a", lasting=(Act(0, modes.REFUSE_STREAM, "b"),))
+    outcome = run(1, replace(plan, patroni=tuple((name, version) for name in "abc" if version)))
+    assert not outcome.violations, shorter(outcome)
+    (ran,) = (each for each in outcome.record.events if isinstance(each, Ran))
+    assert (ran.dry_run.code, ran.code) == codes
+    assert [text for text in (MAY_FAIL, FAILS) if text in ran.output] == ([warning] if warning else [])
+    assert "b will be restarted, and try to stream, which it does not do now." in ran.announcement.steps

@@ -251,6 +251,7 @@ def of_restart(
     is_under_patroni = leader_runs_patroni(cluster, {answer.name: answer for answer in answers})
     may_not_start = is_under_patroni and cluster.leader_member is not None and cluster.leader_member.pending_restart
     may_be_replaced = (has_short_limit or may_not_start) and not moves and may_fail_over(cluster)
+    picture = pictures.draw(cluster, answers)  # the key of Patroni 3.0 does not say whether a standby streams
     for member in members:
         if member.name in unready:
             steps.append(f"{member.name} will be skipped.")
@@ -262,7 +263,7 @@ def of_restart(
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader{in_time}.")
             writes = measured_downtime(cluster.event_history, EventKind.RESTART)
         else:
-            steps.append(_restart_of_standby(cluster, member, condition))
+            steps.append(_restart_of_standby(picture, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     restarted = {member.name for member in members} - unready.keys()
     stopped = [answer for answer in answers if answer.name in restarted]
@@ -334,8 +335,7 @@ def may_fail_over(cluster: Cluster) -> bool:
     return not cluster.settings.pause and any(not standby.tags.nofailover for standby in standbys)
 
 
-def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:
-    picture = pictures.draw(cluster)
+def _restart_of_standby(picture: pictures.Picture, member: Member, condition: str) -> str:
     expected = picture.members[member.name].expected if member.name in picture.members else Expected.STREAMS
     if expected is Expected.FOLLOWS_ARCHIVE:
         afterwards = "follow the archive again"

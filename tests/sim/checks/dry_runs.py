@@ -1,5 +1,6 @@
 """The invariant that a command does what its --dry-run has said, if the cluster has not changed between the two."""
 
+import re
 from collections.abc import Iterator
 
 from pgctl.model.overview.announcement import Announcement
@@ -33,7 +34,7 @@ def _differences(record: Record, ran: Ran) -> Iterator[str]:
     dry_run = ran.dry_run
     if dry_run.code and not ran.code:
         yield "succeeds"
-    if ran.code and not dry_run.code and not runs.has_met_bad_start(record, ran):
+    if ran.code and not dry_run.code and not runs.has_met_bad_start(record, ran) and not _has_failed_as_warned(ran):
         yield f"exits with {ran.code} ({runs.last_words(ran)})"
     if "--any" in ran.words:  # each run draws its own member
         return
@@ -44,6 +45,18 @@ def _differences(record: Record, ran: Ran) -> Iterator[str]:
             yield f"stops the server of {stop.member}, which is said to be impossible"
     if ran.requests and dry_run.announcement.action:
         yield from (f"announces {each}" for each in sorted(_terms(ran.announcement) - _terms(dry_run.announcement)))
+
+
+def _has_failed_as_warned(ran: Ran) -> bool:
+    """Returns whether a limit has stayed pending only on standbys of Patroni without WAL, and the dry run warned of each.
+
+    Patroni reports the same for such a standby whether or not a restart would apply its change. Only the attempt shows it.
+    """
+    still_pending = re.findall(r"The server on (\w+) was restarted, but a restart is still pending\.", ran.output)
+    warned = re.findall(r"(\w+) gets no WAL, so its restart may fail", " ".join(ran.dry_run.announcement.warnings))
+    members = {name: each for effect in ran.effects.values() for name, each in effect.before.members.items()}
+    are_unknowable = all(name in warned and members[name].runs_patroni for name in still_pending)
+    return ran.code == 1 and bool(still_pending) and are_unknowable
 
 
 def _terms(announced: Announcement) -> set[str]:

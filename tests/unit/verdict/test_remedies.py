@@ -105,6 +105,28 @@ def test_a_delayed_standby_of_patroni_lowers_a_limit_only_after_its_delay(new, o
     assert finding.remedy.startswith(opening)
 
 
+LOWERED = PendingParameter("max_connections", "100", "50")
+RESIZED = PendingParameter("shared_buffers", "1GB", "2GB")
+
+
+@pytest.mark.parametrize(
+    ("patroni", "changes", "opening"),
+    [
+        (True, (), "if a limit such as max_connections is lowered, wait until WAL reaches c again"),
+        (True, (LOWERED,), "if a limit such as max_connections is lowered, wait until WAL reaches c again"),
+        (True, (RESIZED,), "pgctl restart"),
+        (False, (LOWERED._replace(waits=True), RESIZED), "if WAL reaches c again"),
+        (False, (LOWERED,), "pgctl restart"),
+    ],
+)
+def test_a_standby_without_wal_may_be_unable_to_lower_a_limit(patroni, changes, opening):
+    cluster = site.changed(healthy(), "c", replication_state=None, pending_restart=True, pending_restart_reason=changes)
+    reading = read(cluster)
+    answers = tuple(replace(answer, patroni=patroni) for answer in reading.answers)
+    (finding,) = cluster_checks.pending_restarts(cluster, replace(reading, answers=answers))
+    assert finding.remedy.startswith(opening)
+
+
 def test_explain_is_advised_only_for_an_election_and_never_by_itself():
     readings = [reading for examples in finding_examples.EXAMPLES.values() for reading in examples]
     found = (finding for reading in readings for finding in checks.run(doctor_checks.all_checks(), reading))

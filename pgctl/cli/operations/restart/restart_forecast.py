@@ -122,6 +122,7 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     expected = _with_members_out_of_turn(expected, restart, statuses)
     if not options.scheduled_at:
         expected = long_transactions.add(context, expected, restart.members, seen.reading.answer_by_name)
+        expected = _with_limits_out_of_reach(expected, restart, seen, is_dry_run=is_dry_run)
     all_warnings = (
         *_maintenance_warnings(restart),
         *_down_member_warnings(restart, seen, down),
@@ -148,6 +149,41 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         ),
         changes=tuple(dict.fromkeys(options.title(restart.before.scope, member.name) for member in restart.members)),
         if_unfinished=rest if len(restart.members) > 1 else "",
+    )
+
+
+def _with_limits_out_of_reach(
+    expected: Announcement, restart: RollingRestart, seen: Observation, *, is_dry_run: bool
+) -> Announcement:
+    """Adds the standbys that are restarted for --pending, and get no WAL from which to replay a lowered limit.
+
+    The command fails for such a limit if the leader has yet to lower it. Otherwise only the restart of a standby under
+    Patroni shows that: Patroni does not say whether it has replayed the limit, and 3.0 not even which parameter is pending.
+    """
+    if not restart.options.pending:
+        return expected
+    skipped = announced_as_skipped(restart, seen)
+    turns = [member for member in restart.members if member.name not in skipped]
+    leader = restart.before.leader_member
+    after_leader = turns[turns.index(leader) + 1 :] if leader in turns else []
+    without_wal = seen.picture.without_wal(among=restart.not_streaming)
+    problems = []
+    warnings = []
+    for member in {member.name: member for member in turns if member.name in without_wal}.values():
+        answer = seen.answer(member.name)
+        if member.state != State.RUNNING or member.delayed_by or seen.picture.may_be_delayed(answer):
+            continue  # a later restart lowers its limits, which is no failure
+        is_out_of_reach = member in after_leader and bool(restarts.limits_to_lower(member))
+        if is_out_of_reach and not restart.options.version:  # --pg-version may leave the member out
+            problems.append(f"{member.name} gets no WAL, so it cannot replay the leader's lowered limits")
+        elif is_out_of_reach or (answer.patroni and restarts.may_lower_limits(member)):
+            warnings.append(f"{member.name} gets no WAL, so its restart may fail to lower a limit such as max_connections")
+    if not is_dry_run:  # only a dry run prints problems
+        return expected._replace(warnings=(*expected.warnings, *problems, *warnings))
+    return expected._replace(
+        problems=(*expected.problems, *problems),
+        is_partial=expected.is_partial or bool(problems),
+        warnings=(*expected.warnings, *warnings),
     )
 
 
