@@ -44,6 +44,7 @@ from pgctl.ha.types.effects import (
     MarkData,
     MoveFence,
     NudgeStandbys,
+    PublishMember,
     Quit,
     ReadActivity,
     ReadClock,
@@ -432,6 +433,8 @@ class Driver:
                     callback = self._due_callbacks.popleft()
                     services.server.run_callback(callback.action, callback.role)
                     services.poolers.tell(callback.action, callback.role)
+            case PublishMember(corrects=revision) if revision is not None:
+                return store_writes.perform(services, request, Seconds(self.settings.ttl), self._budget(_SMALLEST_BUDGET))
             case _:
                 return store_writes.perform(services, request, Seconds(self.settings.ttl), self._budget())
         return APPLIED

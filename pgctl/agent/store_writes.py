@@ -87,7 +87,7 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
 def _publish_member(services: Services, request: PublishMember, ttl: Seconds, budget: Seconds) -> Answer:
     """Writes the member key, and notes until when the DCS keeps it. A deadline of 0 stands for one that is not known."""
     return attempt_write(
-        lambda: services.store.write_member(request.member, ttl=ttl, budget=budget),
+        lambda: services.store.write_member(request.member, expect=request.corrects, ttl=ttl, budget=budget),
         on_applied=lambda applied: services.lease.note_key_attached(applied.deadline or Instant(0)),
     )
 

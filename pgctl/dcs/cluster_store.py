@@ -191,9 +191,10 @@ class ClusterStore:
         """Deletes the leader key, if it is still at the revision that the caller has read."""
         return self._store.delete(keys.LEADER, expect=revision, budget=budget)
 
-    def write_member(self, member: Member, *, ttl: Seconds, budget: Seconds) -> WriteResult:
+    def write_member(self, member: Member, *, expect: Revision | None = None, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Writes the member's key on its lease."""
-        return self._store.put(keys.member(member.name), cluster_documents.write_member(member), ttl=ttl, budget=budget)
+        document = cluster_documents.write_member(member)
+        return self._store.put(keys.member(member.name), document, expect=expect, ttl=ttl, budget=budget)
 
     # --- the cluster's documents ---
 

@@ -20,6 +20,7 @@ from pgctl.ha.outage.resumption import RefusedRound
 from pgctl.ha.outage.unwritable_dcs import Writes
 from pgctl.ha.remembered.retries import LockRefusals
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, yielding
+from pgctl.ha.reporting import member_key
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.slots import gaps
@@ -48,7 +49,7 @@ from pgctl.ha.types.effects import (
     WriteSync,
 )
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, ShowView, View, was_read
+from pgctl.ha.types.view import Decision, ShowView, View, was_read, with_reading
 from pgctl.model.server.server_state import ServerState
 from pgctl.model.stored.cluster import Cluster
 
@@ -71,6 +72,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
     view = yield from _read_cluster_and_server(initial_view)
     view = yield from _update_mark_of_data(view)
+    reading = view.cluster
     view = yield from _check_that_dcs_accepts_writes(view)
     # A DCS that went back to an older state may have lost a promotion. The view of the cluster is corrected for that.
     view = outdated_dcs.with_lost_promotion(view)
@@ -100,12 +102,14 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
         if answer.outcome is not EffectOutcome.APPLIED:
             if (unmarking := yielding.undo(decision.effects[: index + 1], answer)) is not None:
                 yield unmarking
-            if (publication := _skipped_publication(view, decision.effects[: index + 1], answer)) is not None:
+            if (publication := _skipped_publication(view, reading, decision.effects[: index + 1], answer)) is not None:
                 yield publication
             memory = _memory_after_failure(view, decision, index, answer)
             return CycleResult(view, replace(decision, memory=memory), answer)
     if (new_record := leader_records.update(view, decision)) is not None:
         yield new_record
+    if not was_read(view) and (publication := _correction_of_key(view, reading)) is not None:
+        yield publication
     return CycleResult(view, decision)
 
 
@@ -194,16 +198,36 @@ def _refresh_lease(view: View) -> _Reading:
     return replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, deadline)))
 
 
-def _skipped_publication(view: View, tried: reconcile.Effects, answer: Answer) -> Request[Answer] | None:
-    """Returns the write of an outdated member key, if a rejection has ended the effects before any wrote it.
+def _skipped_publication(
+    view: View, reading: Cluster | None, tried: reconcile.Effects, answer: Answer
+) -> Request[Answer] | None:
+    """Returns the write of an outdated member key, if a failure has ended the effects before any wrote it.
 
     The same may happen in every cycle, as while a disk hangs. The key would then show an old state for all that time.
     """
-    has_key = was_read(view) and view.cluster.member(view.me) is not None
     was_published = any(isinstance(effect, PublishMember) for effect in tried)
-    is_reading_outdated = isinstance(tried[-1], WriteSync)  # nothing may follow a refused write of `/sync`
-    is_due = answer.outcome is EffectOutcome.REJECTED and has_key and not was_published and not is_reading_outdated
-    return next(iter(reconcile.publish_member(view)), None) if is_due else None
+    is_reading_outdated = isinstance(tried[-1], WriteSync)  # nothing may follow a failed write of `/sync`
+    if was_published or is_reading_outdated:
+        return None
+    if answer.outcome is EffectOutcome.UNKNOWN or not was_read(view):
+        return _correction_of_key(view, reading)
+    has_key = view.cluster.member(view.me) is not None
+    return next(iter(reconcile.publish_member(view)), None) if has_key else None
+
+
+def _correction_of_key(view: View, reading: Cluster | None) -> PublishMember | None:
+    """Returns a write of the member key, if this cycle's `reading` shows it with a wrong state while writes fail.
+
+    Requests that get no answer in time may arrive all the same. So renewals keep the key, and readers believe it. This write
+    may arrive late too, so it is conditional. A leader needs its time to ask the members for promises, so positions and the
+    like are not worth a write.
+    """
+    stored = reading.member(view.me) if reading is not None else None
+    if reading is None or stored is None:
+        return None
+    member = member_key.member(with_reading(view, reading))
+    revision = reading.revision(f"members/{view.me}")
+    return PublishMember(member, corrects=revision) if member_key.shows_other_state(stored, member) else None
 
 
 def _memory_after_failure(view: View, decision: Decision, failed_index: int, answer: Answer) -> Memory:

@@ -111,6 +111,19 @@ def test_a_put_is_compared_with_the_revision_expected(backend: Backend) -> None:
     assert values(store) == {"sync": "2"}
 
 
+def test_a_late_correction_does_not_replace_a_member_key_that_was_written_anew(backend: Backend) -> None:
+    store = backend.open("a")
+    applied(store.put("members/a", "1", ttl=TTL, budget=SOON))
+    seen = store.snapshot(budget=SOON).items["members/a"].revision
+    applied(store.put("members/a", "2", expect=seen, ttl=TTL, budget=SOON))
+    assert values(store) == {"members/a": "2"}
+    seen = store.snapshot(budget=SOON).items["members/a"].revision
+    applied(store.put("members/a", "3", ttl=TTL, budget=SOON))
+    assert isinstance(store.put("members/a", "late", expect=seen, ttl=TTL, budget=SOON), Rejected)
+    applied(store.renew(ttl=TTL, budget=SOON))
+    assert values(store) == {"members/a": "3"}
+
+
 def test_a_key_written_again_with_the_same_value_has_a_new_revision(backend: Backend) -> None:
     store = backend.open()
     first = applied(store.put("sync", "1", budget=SOON))

@@ -1,7 +1,11 @@
 """A DCS that answers and accepts no writes costs no more than its absence."""
 
+import json
+from itertools import groupby
+
 import pytest
 
+from pgctl.dcs import keys
 from pgctl.dcs.client_errors import Refusal
 from pgctl.primitives.errors import OutcomeUnknown
 from tests.sim import modes
@@ -105,3 +109,23 @@ def test_slow_writes_do_not_count_as_refused(monkeypatch, mode, lost, seconds):
     healed_at = outcome.record.healed_at
     assert not outcome.violations, shorter(outcome)
     assert any(healed_at - 10 < at < healed_at - 5 for at, _, _ in outcome.record.acknowledged)
+
+
+def test_the_key_follows_a_server_while_writes_arrive_and_get_no_answer(monkeypatch):
+    call = MemberStore._call
+    states = []
+
+    def lose_answers_to_writes(store, verb, budget, apply):
+        answer = call(store, verb, budget, apply)
+        if not store._node.slow_store or store._member != "a" or verb not in ("put", "hold", "delete"):
+            return answer
+        states.append(json.loads(store._shared_store.rows[keys.member("a")].value)["state"])
+        raise OutcomeUnknown("no answer in time")
+
+    monkeypatch.setattr(MemberStore, "_call", lose_answers_to_writes)
+    monkeypatch.setattr(MemberStore, "_slowness", lambda store: 0.0)
+    acts = (Act(1, modes.SLOW_STORE, "a", 25, number=15), Act(6, "crash server", "a"))
+    outcome = run(1, Plan(9.0, "", acts, Mode.FAILSAFE, beside=(Mode.SYNCHRONOUS,), first="a", after=0.0))
+    assert not outcome.violations, shorter(outcome)
+    changes = [state for state, _ in groupby(states)]
+    assert changes[:2] == ["running", "crashed"] and changes[-1] == "running"

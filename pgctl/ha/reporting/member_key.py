@@ -266,6 +266,15 @@ def member(view: ReadView) -> Member:
     )
 
 
+def shows_other_state(stored: Member, member: Member) -> bool:
+    """Returns whether two keys of a member differ in what the tables say of its server, apart from WAL positions."""
+
+    def shown(key: Member) -> tuple[object, ...]:
+        return key.state, key.role, key.replication_state, key.timeline
+
+    return shown(stored) != shown(member)
+
+
 def _partner_silent_since(view: ReadView) -> int:
     """Returns since when a leader's partner cluster has not answered, by the wall clock, or 0 if it answers."""
     silent_for = superseded.partner_contact(view).silent_for(view.now)

@@ -289,6 +289,8 @@ class PublishMember(Request[Answer]):
     """Writes this member's key, on its lease."""
 
     member: Member
+    corrects: Revision | None = None
+    """While writes fail, this revision of the key is replaced, and no later one. The cycle waits only briefly for that."""
 
 
 class WriteEventHistory(Request[Answer]):

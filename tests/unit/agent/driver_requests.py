@@ -29,7 +29,7 @@ def requests() -> list[type[Request[Any]]]:
 
 
 SAMPLES: dict[str, Any] = {
-    "permission": None, "hurried": False, "promise": Promise(Instant(0)),
+    "permission": None, "hurried": False, "corrects": None, "promise": Promise(Instant(0)),
     "members": (), "optional": frozenset(), "silent": frozenset(), "current": True, "are_enough": None,
     "grace": 0.0, "server": None, "identifier": "", "wal_end": None,
     "upstream": Upstream("b", "192.0.2.1", 5432),

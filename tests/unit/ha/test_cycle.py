@@ -5,9 +5,12 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.dcs import keys
 from pgctl.ha import irreversible
 from pgctl.ha.cycle import cycle
 from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.outage.unwritable_dcs import Writes
+from pgctl.ha.reporting import member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import (
@@ -22,6 +25,7 @@ from pgctl.ha.types.effects import (
     ReadCluster,
     ReadLeaseDeadline,
     ReadServer,
+    TryWrite,
     Unreadable,
 )
 from pgctl.ha.types.view import Lease, View
@@ -115,8 +119,8 @@ def test_an_attached_voter_is_asked_again_after_the_former_primary_has_answered(
     assert (end.value.value.decision.rule, peers_answers) == (rule, [])
 
 
-@pytest.mark.parametrize(("outcome", "last"), [(EffectOutcome.REJECTED, PublishMember), (EffectOutcome.UNKNOWN, HoldLease)])
-def test_a_member_that_is_refused_the_lock_keeps_its_key_current(outcome, last) -> None:
+@pytest.mark.parametrize(("outcome", "is_conditional"), [(EffectOutcome.REJECTED, False), (EffectOutcome.UNKNOWN, True)])
+def test_a_member_that_is_refused_the_lock_keeps_its_key_current(outcome, is_conditional) -> None:
     view = seen(READ, STOPPED_PRIMARY_AND_ATTACHED_VOTER)
     answers = {ReadCluster: view.cluster, ReadServer: view.server, ReadClock: view.now, AskPeers: view.peers}
     answers[HoldLease] = Answer(outcome, "the disk hangs")
@@ -125,4 +129,29 @@ def test_a_member_that_is_refused_the_lock_keeps_its_key_current(outcome, last) 
     with suppress(StopIteration):
         while True:
             request = steps.send(answers.get(type(request), APPLIED))
-    assert isinstance(request, last)
+    assert isinstance(request, PublishMember) and (request.corrects is not None) is is_conditional
+
+
+def corrections(view, answers):
+    steps = cycle(View(view.now, view.wall, view.host, memory=view.memory), CORE)
+    requests = [next(steps)]
+    with suppress(StopIteration):
+        while True:
+            requests.append(steps.send(answers.get(type(requests[-1]), APPLIED)))
+    writes = (request for request in requests if isinstance(request, PublishMember))
+    return [(write.member.state, write.corrects) for write in writes if write.corrects is not None]
+
+
+@pytest.mark.parametrize("trial_fails", [False, True], ids=["the lock's write times out", "the reading is set aside"])
+@pytest.mark.parametrize(("stored_state", "published"), [("stopped", [("running", 7)]), ("running", []), (None, [])])
+def test_a_wrong_state_in_the_key_is_corrected_while_writes_time_out(trial_fails, stored_state, published) -> None:
+    view = seen(READ, STOPPED_PRIMARY_AND_ATTACHED_VOTER)
+    others = tuple(member for member in view.cluster.members if member.name != view.me)
+    own = (member_key.member(view)._replace(state=stored_state, xlog_location=1),) if stored_state else ()
+    cluster = view.cluster._replace(members=(*own, *others), revisions={**view.cluster.revisions, keys.member(view.me): 7})
+    if trial_fails:
+        cluster = cluster._replace(settings=cluster.settings._replace(failsafe_mode=True))
+        view = replace(view, memory=view.memory.put(Writes(has_failed=True)))
+    answers = {ReadCluster: cluster, ReadServer: view.server, ReadClock: view.now, AskPeers: view.peers}
+    answers |= {HoldLease: Answer(EffectOutcome.UNKNOWN, "no answer in time"), TryWrite: "no answer in time"}
+    assert corrections(view, answers) == published
