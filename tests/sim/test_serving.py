@@ -4,9 +4,12 @@ import re
 
 import pytest
 
+from tests.sim import modes
 from tests.sim.generators import LEADER, NAMES, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
+from tests.sim.record import WritesBegan
+from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
 
@@ -36,3 +39,11 @@ def test_nothing_moves_while_all_disks_hang() -> None:
 def test_trouble_that_follows_the_primary_causes_two_failovers() -> None:
     acts = (Act(at, "hang disk", LEADER, 55.0) for at in (10.0, 70.0, 130.0))
     assert kills(*acts, after=90.0) == ["lead.25"] * 2
+
+
+def test_a_manual_failover_replaces_a_primary_whose_disk_hangs_in_maintenance_mode():
+    faults = (Act(6, "hang server", "a", 100), Act(7, modes.HANG_FILES, "a", 100))
+    outcome = run(1, Plan(9.0, "", (Act(2, "pause", "a", 110), *faults, Act(30, "failover", "b")), first="a", after=0.0))
+    assert not outcome.violations, shorter(outcome)
+    first, second = (event for event in outcome.record.events if isinstance(event, WritesBegan))
+    assert second.member == "b" and second.at - first.at < 80

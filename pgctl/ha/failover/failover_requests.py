@@ -82,8 +82,9 @@ def observe_successor(view: View) -> RequestedSuccessor:
     if view.server.phase not in RUNNING or view.server.phase is Phase.STANDBY:
         return RequestedSuccessor()
     request = view.cluster.failover_request if was_read(view) and is_due(view) else None
-    if request is not None and request.candidate and request.candidate != view.me:
-        return RequestedSuccessor(request.candidate)
+    if request is not None and request.candidate not in (None, view.me):
+        replaces_this_member = (request.leader or request.expected_leader) in (None, "", view.me)
+        return RequestedSuccessor(request.candidate if replaces_this_member else None)
     return RequestedSuccessor() if view.leads else view.recall(RequestedSuccessor)
 
 

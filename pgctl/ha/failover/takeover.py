@@ -19,6 +19,7 @@ from collections.abc import Mapping
 
 from pgctl.ha.failover import candidates, failover_requests
 from pgctl.ha.failover.failover_requests import DueRequest
+from pgctl.ha.failover.serving import Serving
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import StartPrimary, Stop
@@ -220,7 +221,10 @@ def is_failover_held_up_by_server(view: ReadView) -> bool:
     another_job_runs = view.running is not None and not isinstance(view.running.job, StartPrimary)
     if another_job_runs or view.server.phase not in (Phase.DOWN, Phase.STARTING, Phase.HUNG):
         return False
-    return failover_requests.is_handing_over(view) or view.since(view.recall(DueRequest).since) >= election.CATCH_UP_WITHIN
+    waited = view.since(view.recall(DueRequest).since)
+    if view.server.phase is Phase.HUNG:  # one unanswered query says little
+        waited = min(waited, view.since(view.recall(Serving).silent_since))
+    return failover_requests.is_handing_over(view) or waited >= election.CATCH_UP_WITHIN
 
 
 def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:

@@ -8,6 +8,8 @@ A guard may have several ids, each of which begins with the name of a situation.
 situation, or under its first id if it has none for that situation.
 """
 
+from dataclasses import replace
+
 from pgctl.ha.actions import lead, reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.failover import failover_requests, superseded
@@ -50,7 +52,7 @@ def deposed(view: View) -> bool:
     if view.cluster is None:
         return False
     if cluster.paused(view):  # the operator is in charge of the servers, and only a failover is an order to stop this one
-        return failover_requests.is_replaced_on_request(view)
+        return failover_requests.is_replaced_on_request(view) and not cluster.foreign_data(view)
     return server.another_leads(view) or cluster.foreign_data(view) or _has_lock_after_successor(view)
 
 
@@ -160,6 +162,16 @@ def keep_lock(view: ReadView) -> Plan:
     return Plan((acquire,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
+def kill_for_failover(view: ReadView) -> Plan:
+    """Kills the server, and releases the leader lock at once: on a disk that hangs, no cycle would find it down.
+
+    A job could start the server again, so that is cancelled first.
+    """
+    if view.running is not None:
+        return lead.end_recovery(view)
+    return replace(serving.kill_and_give_way(view), reason="", alarm=False)
+
+
 @fact("the server is a primary, and the leader lock is free", "the server is no primary that may acquire a free leader lock")
 def primary_without_leader(view: View) -> bool:
     return server.primary(view) and situation(view) is Situation.RACE
@@ -248,7 +260,7 @@ GUARDS = (
         "lead.29 job.35 paused.25",
         "a failover is requested, and the server does not come up or answer: kill it",
         [leadership.failover_held_up, server.killable],
-        lead.end_recovery,
+        kill_for_failover,
     ),
     # This comes before race.20, because a primary that was replaced meanwhile must not get the lock back.
     rule(

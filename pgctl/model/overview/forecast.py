@@ -11,7 +11,7 @@ from pgctl.model.failover import election, failover_outcome, holdups, promotion_
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
-from pgctl.model.overview import pictures, restarts, strays
+from pgctl.model.overview import pictures, restarts, strays, switchover_phases
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
@@ -369,7 +369,9 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
 def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """Returns what will happen, and the state of each possible new leader."""
     leader = cluster.leader_name
-    opening = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
+    stays_down = not request.switchover and switchover_phases.is_leader_left_down(cluster)
+    fate = "stay down in maintenance mode" if stays_down else "become a standby"
+    opening = f"{leader} will be stopped and {fate}, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
     new_leader = describe_new_leader(cluster, request, statuses)
     best_candidate = ranked[0] if ranked else None

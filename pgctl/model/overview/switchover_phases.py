@@ -17,15 +17,23 @@ def is_promoted(before: Cluster, now: Cluster) -> bool:
     return has_new_leader(before, now) and membership.is_leading(now.leader_member)
 
 
+def is_leader_left_down(cluster: Cluster) -> bool:
+    """Returns whether a failover would leave the leader's server down. In maintenance mode only a clean stop is undone."""
+    leader = cluster.leader_member
+    if leader is None or not cluster.settings.pause:
+        return False
+    return leader.state != State.RUNNING or leader.xlog_location is None  # a server that hangs has no position
+
+
 def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
     """Returns the names of the standbys that stream from the current leader, and of those that should but do not yet.
 
     A member should stream if it streamed `before`, or was the leader then. Members that are not meant to stream now, such as
-    a delayed standby, are in neither list. Nor is a leader whose server was not up in maintenance mode: nothing starts it.
+    a delayed standby, are in neither list.
     """
     streamed_before = {member.name for member in before.members if is_streaming(member)}
     exempt = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
-    stays_down = now.settings.pause and before.leader_member is not None and before.leader_member.state != State.RUNNING
+    stays_down = now.settings.pause and is_leader_left_down(before)
     in_service_before = streamed_before if stays_down else {*streamed_before, before.leader_name}
     expected = sorted(name for name in in_service_before - exempt if name and name != now.leader_name)
     timeline = now.leader_member.timeline if now.leader_member else None

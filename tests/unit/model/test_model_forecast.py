@@ -1,11 +1,14 @@
 """Forecasts of orders."""
 
+import pytest
+
 from pgctl.model.members.member import Member, MemberName, Role, State, Tags
-from pgctl.model.overview import forecast
+from pgctl.model.overview import forecast, switchover_phases
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from tests.unit.model.clusters import THREE, member
 
@@ -13,6 +16,23 @@ from tests.unit.model.clusters import THREE, member
 def test_a_reinit_names_the_members_in_the_order_given() -> None:
     members = tuple(Member(MemberName(name)) for name in "bcdefgh")
     assert "b, c, d, e, f, g, h" in forecast.of_reinit(Cluster("prod", members=members), members, {}, {}).loss
+
+
+@pytest.mark.parametrize(
+    ("pause", "state", "position", "stays_down"),
+    [
+        (True, State.STARTING, None, True),
+        (True, State.RUNNING, None, True),
+        (True, State.RUNNING, 100, False),
+        (False, State.STARTING, None, False),
+    ],
+)
+def test_a_failover_in_a_pause_leaves_a_leader_down_that_is_not_up(pause, state, position, stays_down) -> None:
+    leader = member("a")._replace(state=state, xlog_location=position)
+    before = THREE._replace(members=(leader, member("b")), settings=Settings(pause=pause))
+    steps = " ".join(forecast.switchover_steps(before, FailoverRequest(None, "b"), {}))
+    _streaming, awaited = switchover_phases.split_standbys(before, before._replace(leader=None))
+    assert ("a will be stopped and stay down" in steps, "a" not in awaited) == (stays_down, stays_down)
 
 
 def after_loss_in_a_pause(*, synchronous=False, **key):
