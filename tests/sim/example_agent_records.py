@@ -16,6 +16,7 @@ from tests.sim.record import (
     NamesSet,
     Promised,
     Record,
+    Resigned,
     SyncSet,
     WritesBegan,
     WritesEnded,
@@ -223,6 +224,12 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
         Mode.FAILSAFE,
         (PROMISE, HostLost(20, "c"), KeyRequested(25, "c")),
         (KeyRequested(24, "c", ONLY_B),),
+    ),
+    (
+        "failsafe promises kept",
+        Mode.FAILSAFE,
+        (Resigned(14, "b", False), PROMISE, KeyRequested(20, "c")),
+        (FailsafeExtended(16, "b", 30, frozenset("bc")),),
     ),
     (
         "failsafe by every member's promise",

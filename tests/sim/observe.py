@@ -179,7 +179,7 @@ class Observer:
                 world.note(GuardsReleased(world.now, name, True))
             case effects.KillServer():
                 world.note(ServerKilled(world.now, name))
-            case effects.Resign():
+            case effects.Resign() if applied:
                 world.note(Resigned(world.now, name, self._node.server.writable))
             case effects.ResumeLease() if applied:
                 self._resumed()

@@ -53,7 +53,10 @@ def promises_kept(record: Record) -> Seen:
 
     Only a member that has lost its own power since cannot know the promise. It may request the lock sooner, but not while
     the leader that it promised still leads.
+
+    A ping may arrive after its sender has resigned. That promise binds only if the sender leads again.
     """
+    resigned: set[str] = set()
     standing: list[Promised] = []
     forgotten: list[Promised] = []
     for event in record.events:
@@ -63,10 +66,13 @@ def promises_kept(record: Record) -> Seen:
             case Resigned(at=at, member=member, writable=writable):
                 yield f"at {at:.3f} {member} resigns while its server accepts writes" if writable else HELD
                 standing = [promise for promise in standing if promise.to != member]
+                resigned.add(member)
+            case KeySet(holder=member) | FailsafeExtended(member=member):
+                resigned.discard(member)
             case HostLost(member=member):
                 forgotten += [promise for promise in standing if promise.member == member]
             case KeyRequested(at=at, member=member) | WritesBegan(at=at, member=member, how="promoted"):
-                own = [promise for promise in standing if promise.member == member]
+                own = [promise for promise in standing if promise.member == member and promise.to not in resigned]
                 for promise in own:
                     void = isinstance(event, KeyRequested) and promise in forgotten and promise.to not in event.leading
                     if void or at >= promise.until - TOLERATED:
