@@ -81,4 +81,4 @@ def to_give_way(view: ReadView) -> bool:
         return leadership.promotion_overdue(view)
     lacks_listed_member = any(not peer.state and view.cluster.sync.lists(peer.name) for peer in view.peers or ())
     may_lack_standby = view.settings.synchronous_mode_strict and giving_way.why_give_way(view) is None
-    return bool(takeover.outcome(view).candidates) and not lacks_listed_member and not may_lack_standby
+    return not lacks_listed_member and not may_lack_standby and bool(takeover.outcome(view).candidates)

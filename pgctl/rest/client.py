@@ -245,17 +245,17 @@ class MemberClient:
         """Yields the statuses at first and whenever calls have ended, for as long as a required call is open."""
         began = self._clock.now()
         required = _required(pending_calls, optional)
-        last_results = None
+        statuses = {each: peer_status(CallResult(each.call, problem="its answer was not needed")) for each in pending_calls}
+        last_results: dict[PendingCall, CallResult | None] = {}
         while (now := self._clock.now()) < deadline:
             results = {pending: pending.answer(Seconds(0)) for pending in pending_calls}
             open_call = next((pending for pending in required if results[pending] is None), None)
             if open_call is None:
                 return
             if results != last_results:
-                yield tuple(
-                    peer_status(result or CallResult(pending.call, problem="its answer was not needed"))
-                    for pending, result in results.items()
-                )
+                news = ((pending, result) for pending, result in results.items() if not last_results.get(pending))
+                statuses |= {pending: peer_status(result) for pending, result in news if result}
+                yield tuple(statuses.values())
             last_results = results
             # Another call may end first. That is noticed with a delay of a fifth of its time at most.
             open_call.answer(Seconds(min(max(_SHORTEST_POLL_S, (now - began) / 5), deadline - now)))

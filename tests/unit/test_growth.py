@@ -12,7 +12,13 @@ from typing import Any
 import pytest
 
 from pgctl.ha.slots import slot_changes
+from pgctl.model.failover import failover_outcome
+from pgctl.model.failover.election import Election
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.sync import SyncState
 from tests.unit.sized_cluster import END, SOON, Size, agent_of, command, cycle, member, name_of
 
 NEW_POSITIONS = itertools.count(2 * END)
@@ -61,6 +67,18 @@ def planning_calls(slots: int, plan: Callable[[Any], object]) -> int:
 )
 def test_no_slot_is_examined_while_writes_wait(plan: Callable[[Any], object]) -> None:
     assert (planning_calls(220, plan) - planning_calls(20, plan)) / 200 < 2
+
+
+def election_calls(members: int) -> int:
+    """Of the election that a failing synchronous leader plays through."""
+    standbys = [PeerStatus(name_of(number), reachable=True, lsn=END, timeline=1) for number in range(1, members)]
+    sync = SyncState(name_of(0), (name_of(1),))
+    cluster = Cluster("prod", settings=Settings(synchronous_mode=SyncMode.ON), sync=sync)
+    return calls(lambda: failover_outcome.outcome(Election(cluster), standbys))
+
+
+def test_an_election_judges_only_the_members_in_sync_for_each_other_member() -> None:
+    assert election_calls(40) / 40**2 < 100
 
 
 def reading_calls(size: Size) -> int:

@@ -22,6 +22,7 @@ from pgctl.ha.failover.failover_requests import DueRequest
 from pgctl.ha.failover.serving import Serving
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.jobs import StartPrimary, Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history.events import BY_AGENT_EXIT
@@ -44,6 +45,7 @@ def eligible_members(
     return election.eligible(_election(view, request), view.peers or (), assume)
 
 
+@derived
 def outcome(view: ReadView) -> Outcome:
     """Returns what happens if this leader releases the leader lock."""
     return failover_outcome.outcome(_election(view), view.peers or ())

@@ -180,14 +180,19 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     """Returns the standing of `member` among `members`, as they answer now."""
     cluster = election.cluster
     sync = cluster.sync
-    others = [_as_voter(election, other, members) for other in members if other.name != member.name]
+    has_primary_retired = is_primary_retired(cluster, members)
+    other_members = (other for other in members if other.name != member.name)
+    others = [_as_voter(cluster, other, has_primary_retired=has_primary_retired) for other in other_members]
     doubts_count = cluster.synchronous and (not election.doubts_over or data_assessment.is_stale(cluster, member, others))
     ahead = data_assessment.members_ahead(cluster, member, others) if doubts_count else ()
     in_doubt = {each.name for each in (member, *others) if ahead and each.data_unverified and sync.lists(each.name)}
     sources = _sources(election, others)
     election = election._replace(sources=tuple(source for source in sources if source.name not in in_doubt))
 
-    trusted = (other for other in others if other.name not in in_doubt)
+    # An outcome has a standing for each member. So each costly test below is made only for the few that pass the cheap one.
+    remembered = {name.lower() for name in election.remembered_voters}
+    may_vote = (other for other in others if sync.lists(other.name) or other.name.lower() in remembered)
+    trusted = (other for other in may_vote if other.name not in in_doubt)
     voters = {other.name.lower() for other in trusted if _gives_vote(cluster, other, member, others)}
     listed_voters = tuple(filter(sync.lists, sorted(voters)))
     votes_needed = _votes_needed(cluster, member, others, is_in_doubt=member.name in in_doubt)
@@ -198,11 +203,10 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     needed_sources = [other for other in needs_wal_of if other.reachable]
     source = _source_for(election, member, needed_sources) or _source_unless_needless(election, member, others, sources)
 
-    willing = (other for other in others if not _has_left_standby_lead(election, other))
-    contenders = [other for other in willing if elections.worth_waiting_for(election, other)]
-    answering = (other for other in contenders if _is_reachable_and_listed(cluster, other))
-    rivals = (other for other in answering if elections.rank(election, other) > elections.rank(election, member))
-    awaited = (other for other in contenders if _may_be_ahead(election, other, member))
+    own_rank = elections.rank(election, member)
+    answering = (other for other in others if _is_reachable_and_listed(cluster, other))
+    rivals = (other for other in answering if elections.rank(election, other) > own_rank and _contends(election, other))
+    awaited = (other for other in others if _may_be_ahead(election, other, member) and _contends(election, other))
     return Standing(
         member=member,
         blocker=elections.blocker(election, member),
@@ -216,6 +220,11 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
         awaited=() if cluster.synchronous else tuple(awaited),
         needs_wal_of=tuple(other.name for other in needs_wal_of),
     )
+
+
+def _contends(election: Election, member: PeerStatus) -> bool:
+    """Returns whether that member is willing to take over, and is eligible or may become so."""
+    return not _has_left_standby_lead(election, member) and elections.worth_waiting_for(election, member)
 
 
 def _has_left_standby_lead(election: Election, member: PeerStatus) -> bool:
@@ -297,15 +306,14 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
 # --- votes ------------------------------------------------------------------------------------------------------------
 
 
-def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
+def _as_voter(cluster: Cluster, member: PeerStatus, *, has_primary_retired: bool) -> PeerStatus:
     """Returns the member's status, marked as not final while the member may still confirm the former primary's commits.
 
     `detached` is False if the member still has an upstream, and None if it does not say, as with Patroni. Even if the
     former primary has retired, a position from the member's last cycle may be from before its last commits.
     """
-    cluster = election.cluster
     is_position_recent = member.final or member.report.current_lsn
-    has_seen_last_commit = is_position_recent and is_primary_retired(cluster, members)
+    has_seen_last_commit = is_position_recent and has_primary_retired
     may_still_confirm = member.detached is False and cluster.synchronous and not has_seen_last_commit
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member
 
