@@ -4,7 +4,9 @@ Most of the world reaches the agent as its `Platform` (see `agent`). The rest is
 sockets that probe other hosts, the probe of the server and the steps of an upgrade. No code that decides is replaced.
 """
 
+import ipaddress
 import logging
+import socket
 import sys
 import threading
 import traceback
@@ -74,7 +76,12 @@ def _refuse_real_request(*_: object) -> None:
 
 def _resolve(host: str, _within: float | None = None) -> tuple[str, ...]:
     node = fleet_model.nodes(getcurrent().process.world).get(host)
-    return (host if node is None else fleet_model.address(node),)
+    if node is not None:
+        return (fleet_model.address(node),)
+    try:
+        return (str(ipaddress.ip_address(host)),)
+    except ValueError:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from None
 
 
 def _poll_etcd(*_: object) -> tuple[EtcdStatus, ...]:
