@@ -7,7 +7,6 @@ import pytest
 
 from pgctl.ha import update_memory
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import candidates
 from pgctl.ha.outage import failsafe_service
 from pgctl.ha.remembered import emptied_dcs
 from pgctl.ha.replication import outdated_dcs
@@ -90,7 +89,9 @@ def test_a_standby_with_an_upstream_votes_only_with_a_present_position_of_all_it
     view = seen("host c; sync quorum published a,b,c votes 1; server standby lsn 0/60; peer a lsn 0/50")
     if not has_asked_for_wal:
         view = replace(view, server=replace(view.server, receive_lsn=None))
-    voter = failover_outcome._as_voter(candidates.election_for(view), answer(view, has_current_lsn=was_queried), view.peers)
+    status = answer(view, has_current_lsn=was_queried)
+    is_retired = failover_outcome.is_primary_retired(view.cluster, view.peers)
+    voter = failover_outcome._as_voter(view.cluster, status, has_primary_retired=is_retired)
     assert voter.up_to_date is votes
 
 
