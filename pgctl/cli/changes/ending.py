@@ -89,6 +89,10 @@ def decide(record: Record, error: PgctlError | None, latest: Cluster | None) -> 
         error = OutcomeUnknown("the outcome is not known") if outcomes & OPEN else _broken_promise(announcement, latest)
         if error is None:
             return Ending(ExitCode.DONE)
+    request_outcomes = {request.outcome for entry in record.entries for request in entry.requests}
+    if isinstance(error, OutcomeUnknown) and request_outcomes == {Outcome.SKIPPED}:
+        # The command waited for the answer to a request that had not left yet. The closed outbox lets none leave now.
+        error = TimeIsUp("the time ran out before the request was sent")
     code = _exit_code(error, outcomes, record.conclusions)
     if not outcomes & WITH_EFFECT:
         if not isinstance(error, (Interrupted, TimeIsUp)):

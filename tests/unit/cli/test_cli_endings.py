@@ -187,6 +187,13 @@ def test_a_forced_failover_warns_of_the_wal_that_it_loses(prod, lag):
     assert run.code == 0 and ("will be lost. At present that is 4 kB" in run.stderr) is bool(lag), run
 
 
+@pytest.mark.parametrize(("outcome", "code"), [(Outcome.SKIPPED, 1), (Outcome.UNKNOWN, 3)])
+def test_a_request_without_an_answer_leaves_the_outcome_open_only_if_it_was_sent(outcome, code):
+    record = Record(entries=[Entry(Change("the recovery of c"), [Request("c", outcome)])])
+    decision = ending.decide(record, OutcomeUnknown("c did not say whether it has begun"), None)
+    assert (decision.code, "nothing was changed" in decision.error.message) == (code, code == 1)
+
+
 def test_the_hint_of_an_error_is_not_repeated_as_advice():
     entry = Entry(Change("the end of the drain of a", advice="Look."), [Request("a", Outcome.UNKNOWN)])
     lines = ending.decide(Record(entries=[entry]), OutcomeUnknown("a did not answer", hint="Look."), None).lines()
