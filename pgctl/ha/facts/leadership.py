@@ -326,8 +326,7 @@ def candidate_available(view: ReadView) -> bool:
 def recovery_too_slow(view: ReadView) -> bool:
     """Holds only if the recovering server can be killed: its postmaster is known, and no job but its start owns it."""
     another_job_runs = view.busy and view.running is not None and not isinstance(view.running.job, StartPrimary)
-    is_recovering = view.server.running and view.server.postmaster is not None
-    return is_recovering and not another_job_runs and giving_way.failover_is_better(view)
+    return server_facts.killable(view) and not another_job_runs and giving_way.failover_is_better(view)
 
 
 def _candidates(view: ReadView) -> tuple[str, ...]:
