@@ -434,7 +434,6 @@ def refusal(cluster: Cluster, name: str) -> str:
     return ""
 
 
-@pytest.mark.slow
 def test_a_failover_to_a_candidate_that_cannot_catch_up_is_carried_out(build: Build) -> None:
     cluster = build({"primary_stop_timeout": 3, "postgresql": {"parameters": PATIENT}}, nodes=2).start()
     leader, (candidate,) = cluster.wait_leader(), cluster.replicas()
@@ -450,7 +449,6 @@ def test_a_failover_to_a_candidate_that_cannot_catch_up_is_carried_out(build: Bu
     cluster.wait_healthy()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["resume", "pause"])
 def test_a_failover_does_not_wait_for_a_crash_recovery_that_does_not_end(build: Build, mode: str) -> None:
     cluster = build(nodes=2).start()
