@@ -37,10 +37,9 @@ _NEEDS_MAJORITY = (
     "If they run, check the network of this host."
 )
 _MAX_SHARES = 3
-"""A repeatable request divides its time among the servers that it may ask, but into at most so many equal shares.
+"""A server gets at least this part of the time that a repeatable request has left.
 
-If more servers are configured, each gets a share. Learnt servers add none, because they may be the configured ones under
-other names.
+So further servers do not shorten the time of the first, and a DCS of five bears as much delay as one of three.
 """
 
 
@@ -172,8 +171,8 @@ class Endpoints:
         A *round* asks each server at most once, and moves a server that fails to the end of the order. If no server answers,
         the last NotSent or NoReply is raised.
 
-        A server's timeout is its *share* of the remaining time. For a `repeatable` call the shares are equal. Any other call
-        gets all of the time, because it cannot go to the next server after NoReply.
+        A server's timeout is its *share* of the remaining time. A call that is not `repeatable` gets all of it, because it
+        cannot go to the next server after NoReply.
 
         A DCS may be slow rather than lost, and its shares too short. So each server also has a *minimum timeout*:
 
@@ -214,8 +213,7 @@ class Endpoints:
 
     def _timeout(self, url: str, remaining_s: float, *, unasked_count: int, repeatable: bool) -> Seconds:
         """Returns the server's share of the remaining time, or its minimum timeout if that is longer and still fits."""
-        share_count = min(unasked_count, max(_MAX_SHARES, len(self._configured_urls)))
-        share_s = remaining_s / share_count if repeatable else remaining_s
+        share_s = remaining_s / min(unasked_count, _MAX_SHARES) if repeatable else remaining_s
         return Seconds(min(remaining_s, max(share_s, self._min_timeout(url))))
 
     def _set_min_timeouts_after_answer(self, urls: Sequence[str], answering_url: str, duration_s: float) -> None:

@@ -29,6 +29,19 @@ def test_learnt_servers_do_not_shorten_the_time_of_the_first():
     assert endpoints.ask(lambda url, timeout: timeout, budget=Seconds(3), repeatable=True) == 1
 
 
+def test_five_servers_give_the_first_as_long_as_three_and_the_last_is_still_asked():
+    clock, timeouts = ManualClock(), []
+
+    def only_the_last_answers(url, timeout):
+        timeouts.append(timeout)
+        if url != "e":
+            clock.sleep(timeout)
+            raise NoReply("no answer in time")
+
+    Endpoints("etcd", "abcde", clock).ask(only_the_last_answers, budget=Seconds(27), repeatable=True)
+    assert timeouts == pytest.approx([9, 6, 4, 4, 4])
+
+
 def test_servers_that_dns_has_named_stay_while_it_is_silent():
     found = [(FAR,)]
     endpoints = Endpoints("etcd", (), FakeClock(), lambda budget: found.pop() if found else refuse("", budget))
