@@ -566,7 +566,13 @@ class Driver:
         condition = request.are_enough
         are_enough = None if condition is None else lambda answers: condition(of_all_members(answers))
         answers = self._services.client.status(
-            members_to_ask, budget=budget, optional=request.optional, grace=request.grace, path=path, are_enough=are_enough
+            members_to_ask,
+            budget=budget,
+            optional=request.optional,
+            grace=request.grace,
+            path=path,
+            are_enough=are_enough,
+            first=request.first,
         )
         return of_all_members(answers)
 

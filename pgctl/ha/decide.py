@@ -83,6 +83,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
         facts=tuple(fact.name for fact in rule.when),
         passed_over=passed_over,
         wake_on_members=plan.wake_on_members,
+        wake_on_keys_of=plan.wake_on_keys_of,
         alarm=plan.alarm,
         watch_server=plan.watch_server,
     )

@@ -4,7 +4,8 @@ Each function gets the view with the answers so far, in which the other members 
 on that very view, by the usual rules. So no missing answer is taken for a vote, and every proof holds as it does when an
 answer is lost. Beyond that, each function says why the missing answers could not have led to a better decision.
 
-An automatic election has no such function. Any member that it asks may have more WAL, or may go first for another reason.
+No such function lets a member win an automatic election. Any member that it asks may have more WAL, or may go first for
+another reason.
 """
 
 from pgctl.ha.facts import leadership
@@ -14,6 +15,7 @@ from pgctl.ha.remembered import vacancy
 from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import ReadView
+from pgctl.model.failover import election
 
 
 def to_accept_request(view: ReadView) -> bool:
@@ -26,6 +28,12 @@ def to_accept_request(view: ReadView) -> bool:
         return False
     is_catching_up = takeover.is_candidate_catching_up(view, request) and not takeover.missing_standbys(view)
     return is_catching_up or bool(takeover.eligible_members(view, request))
+
+
+def to_hand_over(view: ReadView) -> bool:
+    """Returns whether the member that the request names has all WAL of this stopped leader, and so can take over."""
+    request = view.cluster.failover_request
+    return request is not None and request.candidate in switchover.candidates_with_all_wal(view)
 
 
 def after_handover(view: ReadView) -> bool:
@@ -66,6 +74,22 @@ def _has_former_leader_handed_over(view: ReadView) -> bool:
         return view.recall(Handover).shutdown_lsn == wal_end
     retired = (peer for peer in view.peers or () if not (peer.reachable and peer.primary) and peer.failsafe is not True)
     return any(peer.name == name and peer.report.shutdown_lsn == wal_end for peer in retired)
+
+
+def may_stand_back(view: ReadView) -> bool:
+    """Returns whether the synchronous standbys have had no time yet to take over, and this member is none of them."""
+    is_unlisted = view.cluster.synchronous and not view.cluster.sync.lists(view.me)
+    return is_unlisted and vacancy.duration(view) <= candidates.RIVAL_GRACE
+
+
+def to_stand_back(view: ReadView) -> bool:
+    """Returns whether this member may not take over, and a synchronous standby can.
+
+    So the cycle only waits. That is right for a moment whatever the others would say, and later cycles ask them all.
+    """
+    listed = (peer for peer in view.peers or () if peer.reachable and view.cluster.sync.lists(peer.name))
+    can_take_over = any(election.blocker(candidates.election_for(view), peer) is None for peer in listed)
+    return can_take_over and not leadership.eligible(view)
 
 
 def to_give_way(view: ReadView) -> bool:

@@ -79,13 +79,15 @@ def _choose_peers(view: View) -> AskPeers | None:
         return resumption.members_to_ask(view) or vote.members_to_ask(view)
     if _is_candidate_in_election(view, situation_now):
         question = _election_question(view)
-        return _until(enough_answers.after_handover, view, question) if failover_requests.is_due(view) else question
+        if failover_requests.is_due(view):
+            return _until(enough_answers.after_handover, view, question)
+        return _until(enough_answers.to_stand_back, view, question) if enough_answers.may_stand_back(view) else question
     if view.cluster.leader is None and server_facts.primary(view) and succession.objection(view):
         return AskPeers(candidates.electorate(view))  # the predecessor's agent may know that it has retired
     if serving.must_act_on_failure(view):  # the server runs but serves no clients, so a failover may be due
         return AskPeers(candidates.electorate(view))
     if _has_stopped_to_hand_over(view, situation_now):
-        return switchover.members_to_ask(view)
+        return _until(enough_answers.to_hand_over, view, switchover.members_to_ask(view))
     if takeover.is_failover_held_up_by_server(view):
         return AskPeers(candidates.electorate(view))
     restarts_in_pause = situation_now in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
@@ -111,14 +113,20 @@ def _choose_peers(view: View) -> AskPeers | None:
 
 
 def _until(has_enough_answers: Callable[[ReadView], bool], view: ReadView, question: AskPeers) -> AskPeers:
-    """Returns the question so that it ends as soon as the condition holds for the view with the answers so far."""
+    """Returns the question so that it ends as soon as the condition holds for the view with the answers so far.
+
+    The members with a part in the failover are asked first. So its cost does not grow with the number of other standbys.
+    """
 
     def are_enough(statuses: tuple[PeerStatus, ...]) -> bool:
         answered_view = replace(view, peers=statuses)
         # If the DCS has lost a promotion, any member may know of a still later one.
         return not outdated_dcs.with_lost_promotion(answered_view).lost_promotion and has_enough_answers(answered_view)
 
-    return replace(question, are_enough=are_enough)
+    request = view.cluster.failover_request
+    named = (view.recall(Vacancy).former_leader, request and request.candidate)
+    first = frozenset(name for name, _ in question.members if name in named or view.cluster.sync.lists(name))
+    return replace(question, are_enough=are_enough, first=first)
 
 
 def _must_judge_request(view: ReadView, situation_now: Situation) -> bool:

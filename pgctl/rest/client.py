@@ -17,7 +17,7 @@ A call passes through `begin` (the thread), `_call_intended_member` (the identit
 import copy
 import json
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -57,6 +57,8 @@ The remainder ensures that the caller is still waiting, and learns that the requ
 _MEANINGFUL_SILENCE_S = 2.0
 """If the time limit of the caller ends a wait sooner than this, the silence says nothing about the member."""
 _SHORTEST_POLL_S = 0.002
+_HEAD_START_S = 0.1
+"""The longest that the members which are asked first delay the question to the others."""
 _BACK_WITHIN = Seconds(0.2)
 """A client that `waits_once` gives a silent agent this long to show that it is back."""
 _CERTIFICATE_HAS_EXPIRED = 10
@@ -220,45 +222,59 @@ class MemberClient:
         path: str | None = None,
         keep_connections: bool = True,
         are_enough: Callable[[tuple[PeerStatus, ...]], bool] | None = None,
+        first: frozenset[str] = frozenset(),
     ) -> tuple[PeerStatus, ...]:
         """Returns the status of each member, in their order.
 
         The members in `optional` have `grace` more seconds once all others have answered, and then count as unreachable. A
         caller that polls thousands of members must not `keep_connections`, or it runs out of file descriptors.
 
-        The wait ends as soon as `are_enough` holds for the statuses so far, and exactly those are returned.
+        The wait ends as soon as `are_enough` holds for the statuses so far, and exactly those are returned. The members in
+        `first` get a head start, and if their answers are enough, the others are not asked.
         """
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
         if not keep_connections:
             calls = [replace(call, is_poll=False) for call in calls]
-        deadline = self._clock.now() + budget
-        pending_calls = [self.begin(call, budget=budget) for call in calls]
-        if are_enough is not None:
-            for statuses in self._statuses_so_far(pending_calls, deadline, optional):
-                if are_enough(statuses):
-                    return statuses
+        began = self._clock.now()
+        deadline = began + budget
+        early = {call.name: self.begin(call, budget=budget) for call in calls if call.name in first}
+        if are_enough and 0 < len(early) < len(calls):
+            head_start_end = began + min(_HEAD_START_S, budget / 10)
+            if statuses := self._await_enough(calls, tuple(early.values()), head_start_end, optional, are_enough):
+                return statuses
+            budget = Seconds(deadline - self._clock.now())
+        pending_calls = [early.get(call.name) or self.begin(call, budget=budget) for call in calls]
+        if are_enough and (statuses := self._await_enough(calls, pending_calls, deadline, optional, are_enough)):
+            return statuses
         return tuple(map(peer_status, self._collect_results(pending_calls, deadline, budget, optional, grace)))
 
-    def _statuses_so_far(
-        self, pending_calls: Sequence[PendingCall], deadline: float, optional: frozenset[str]
-    ) -> Iterator[tuple[PeerStatus, ...]]:
-        """Yields the statuses at first and whenever calls have ended, for as long as a required call is open."""
+    def _await_enough(
+        self,
+        calls: Sequence[ApiCall],
+        pending_calls: Sequence[PendingCall],
+        deadline: float,
+        optional: frozenset[str],
+        are_enough: Callable[[tuple[PeerStatus, ...]], bool],
+    ) -> tuple[PeerStatus, ...] | None:
+        """Returns a status for each of `calls` as soon as they are enough, or None once no required call is open."""
         began = self._clock.now()
         required = _required(pending_calls, optional)
-        statuses = {each: peer_status(CallResult(each.call, problem="its answer was not needed")) for each in pending_calls}
-        last_results: dict[PendingCall, CallResult | None] = {}
+        statuses = {call.name: peer_status(CallResult(call, problem="its answer was not needed")) for call in calls}
+        open_calls = list(pending_calls)
+        is_first_look = True
         while (now := self._clock.now()) < deadline:
-            results = {pending: pending.answer(Seconds(0)) for pending in pending_calls}
-            open_call = next((pending for pending in required if results[pending] is None), None)
-            if open_call is None:
-                return
-            if results != last_results:
-                news = ((pending, result) for pending, result in results.items() if not last_results.get(pending))
-                statuses |= {pending: peer_status(result) for pending, result in news if result}
-                yield tuple(statuses.values())
-            last_results = results
+            ended = {pending: result for pending in open_calls if (result := pending.answer(Seconds(0)))}
+            statuses |= {pending.call.name: peer_status(result) for pending, result in ended.items()}
+            if (ended or is_first_look) and are_enough(tuple(statuses.values())):
+                return tuple(statuses.values())
+            is_first_look = False
+            open_calls = [pending for pending in open_calls if pending not in ended]
+            awaited = next((pending for pending in open_calls if pending in required), None)
+            if awaited is None:
+                break
             # Another call may end first. That is noticed with a delay of a fifth of its time at most.
-            open_call.answer(Seconds(min(max(_SHORTEST_POLL_S, (now - began) / 5), deadline - now)))
+            awaited.answer(Seconds(min(max(_SHORTEST_POLL_S, (now - began) / 5), deadline - now)))
+        return None
 
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str

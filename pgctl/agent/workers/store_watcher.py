@@ -47,6 +47,8 @@ class AwaitedChanges:
     """The cycle has seen these members. The key of any other member wakes the loop."""
     wakes_on_members: bool = False
     """A change of any member's key wakes the loop, except for the key of `own_name`."""
+    awaited_members: frozenset[str] = frozenset()
+    """The keys of these members wake the loop in any case."""
     ignores_all_keys: bool = False
     """A job runs that no key can affect, so no change wakes the loop. The end of the job does."""
     own_name: str = ""
@@ -74,6 +76,7 @@ def awaited_changes(
         since=since,
         known_members=member_names,
         wakes_on_members=wakes_on_members,
+        awaited_members=decision.wake_on_keys_of,
         ignores_all_keys=ignores_all_keys,
         own_name=view.host.name,
         is_switchover_near=failover_requests.is_handover_near(view),
@@ -97,7 +100,7 @@ def _is_key_awaited(key: str, awaited: AwaitedChanges) -> bool:
         return key not in _REPORTING_KEYS or may_bring_wal_end
     if member_name == awaited.own_name:
         return False
-    return awaited.wakes_on_members or member_name not in awaited.known_members
+    return awaited.wakes_on_members or member_name in awaited.awaited_members or member_name not in awaited.known_members
 
 
 def _without_positions(name: str, text: str) -> Member:

@@ -44,6 +44,11 @@ def wait_ineligible(view: ReadView) -> Plan:
     return reconcile.extend_plan(plan, *conf_write, reason=f"it {blocker.text}" if blocker else "", wake_in=waiting.SOON)
 
 
+def wait_for_candidate(view: ReadView) -> Plan:
+    """Stays a standby while another member takes over on request. Its leader lock will wake the loop."""
+    return replace(reconcile.standby_routine(view), wake_in=waiting.SOON)
+
+
 def wait_for_rivals(view: ReadView) -> Plan:
     """Stays a standby, and reports which members go first, or which votes are missing."""
     rivals = ", ".join(candidates.rivals(view))
@@ -108,8 +113,12 @@ def follow(view: ReadView) -> Plan:
     """Keeps the server a standby of the leader. Until it streams, cycles run more often."""
     leader = view.cluster.leader_name
     awaits_stream = view.server.replication_state != "streaming" and not view.server.delayed_by
-    plan = reconcile.standby_routine(view)
-    return replace(plan, reason=f"leader {leader}", wake_in=1.0 if awaits_stream else None, wake_on_members=awaits_stream)
+    plan = replace(reconcile.standby_routine(view), reason=f"leader {leader}")
+    if not awaits_stream:
+        return plan
+    # After a failover all standbys write their keys. If each woke every other, the cycles would grow with their square.
+    sources = frozenset(filter(None, (leader, view.host.tags.replicatefrom)))
+    return replace(plan, wake_in=1.0, wake_on_keys_of=sources)
 
 
 def unblock_replay(view: ReadView) -> Plan:

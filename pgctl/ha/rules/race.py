@@ -30,7 +30,7 @@ RACE = (
         "race.30",
         "another member is asked to take over, and still has time: wait",
         [leadership.another_asked_to_lead],
-        standby.follow_soon,
+        standby.wait_for_candidate,
         waits.for_candidate,
     ),
     # Before the automatic election: a request has its own conditions, and names the winner.

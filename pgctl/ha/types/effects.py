@@ -110,6 +110,7 @@ class AskPeers(Request[tuple[PeerStatus, ...]]):
     Members in `optional` have only `grace` seconds once all others have answered, so that a dead leader causes little delay.
     With `current` each member queries its server, because the positions of its last cycle are too old. Members in `silent`
     are not asked, and count as unreachable. So do those that have not answered when `are_enough` holds for the statuses.
+    The members in `first` are likely to be enough, so they get a head start, which may spare the others the question.
     """
 
     members: tuple[tuple[str, str], ...]
@@ -118,6 +119,7 @@ class AskPeers(Request[tuple[PeerStatus, ...]]):
     silent: frozenset[str] = frozenset()
     grace: float = 0.0
     are_enough: Callable[[tuple[PeerStatus, ...]], bool] | None = field(default=None, compare=False)
+    first: frozenset[str] = frozenset()
 
 
 class FindMissingWal(Request[str]):

@@ -86,6 +86,7 @@ class Plan:
     wake_in: float | None = None
     reason: str = ""
     wake_on_members: bool = False
+    wake_on_keys_of: frozenset[str] = frozenset()
     alarm: bool = False
     """The reason deserves a warning."""
     watch_server: bool = False

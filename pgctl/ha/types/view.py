@@ -388,7 +388,7 @@ class Decision:
     """The rule that held, its reason for this view, the effects in order, the next memory, and when to wake.
 
     `facts` are the names of the facts that held, for `explain`. `wake_at` is the latest instant of the next cycle; with
-    `wake_on_members` a change of any member key wakes it too.
+    `wake_on_members` a change of any member key wakes it too, and otherwise only that of a member in `wake_on_keys_of`.
     """
 
     rule: str
@@ -401,6 +401,7 @@ class Decision:
     passed_over: tuple[tuple[str, str], ...] = ()
     """These rules were tried first. Each pair has a rule's id, and the name of the fact that did not hold."""
     wake_on_members: bool = False
+    wake_on_keys_of: frozenset[str] = frozenset()
     alarm: bool = False
     """The reason is logged as a warning."""
     watch_server: bool = False

@@ -31,6 +31,7 @@ def requests() -> list[type[Request[Any]]]:
 SAMPLES: dict[str, Any] = {
     "permission": None, "hurried": False, "corrects": None, "promise": Promise(Instant(0)),
     "members": (), "optional": frozenset(), "silent": frozenset(), "current": True, "are_enough": None,
+    "first": frozenset(),
     "grace": 0.0, "server": None, "identifier": "", "wal_end": None,
     "upstream": Upstream("b", "192.0.2.1", 5432),
     "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,

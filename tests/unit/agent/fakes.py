@@ -541,7 +541,7 @@ class FakeMembers(MemberClient):
         self.asked = 0
         self.calls = []
 
-    def status(self, members, *, budget, optional=frozenset(), grace=0.0, path=None, are_enough=None):
+    def status(self, members, *, budget, optional=frozenset(), grace=0.0, path=None, are_enough=None, first=frozenset()):
         self.asked += 1
         return tuple(
             schema.read_status(name, json.dumps(self.answers[name], default=str))

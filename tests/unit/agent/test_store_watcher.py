@@ -25,6 +25,8 @@ from tests.unit.agent.fakes import PATIENCE
     ({"history", "events", "optime/leader"}, AwaitedChanges(), False),
     ({"members/b"}, AwaitedChanges(known_members=frozenset({"a", "b"})), False),
     ({"members/b"}, AwaitedChanges(known_members=frozenset({"a", "b"}), wakes_on_members=True), True),
+    ({"members/b"}, AwaitedChanges(known_members=frozenset({"b", "c"}), awaited_members=frozenset({"b"})), True),
+    ({"members/c"}, AwaitedChanges(known_members=frozenset({"b", "c"}), awaited_members=frozenset({"b"})), False),
     ({"members/a"}, AwaitedChanges(own_name="a"), False),
     ({"members/a"}, AwaitedChanges(wakes_on_members=True, own_name="a"), False),
     ({"members/a", "members/b"}, AwaitedChanges(wakes_on_members=True, own_name="a"), True),

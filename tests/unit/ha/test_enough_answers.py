@@ -10,6 +10,7 @@ from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import RequestSwitchover
 from pgctl.ha.update_memory import update
+from pgctl.model.members.member import Tags
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, SyncMode
@@ -82,6 +83,29 @@ def test_a_voter_is_awaited_until_the_quorum_is_complete():
 def test_another_standby_stands_back_once_the_candidate_has_answered():
     assert are_enough(election("d"), STOPPED, B)
     assert not are_enough(election("d"), STOPPED, PeerStatus("b", reachable=False))
+
+
+def automatic_election(host, *standbys, leaderless_for=0):
+    view = with_sync(seen(host, "server standby lsn 0/50000D8"), *standbys)
+    return replace(view, memory=view.memory.put(Vacancy(view.now - leaderless_for, "a")))
+
+
+def test_a_standby_outside_sync_leaves_the_others_unasked_while_a_synchronous_one_can_take_over():
+    view = automatic_election("d", "b")
+    assert readings.peers(view).first == {"a", "b"}
+    assert are_enough(view, B)
+    assert not are_enough(view, STOPPED) and not are_enough(view, replace(B, tags=Tags(nofailover=True)))
+
+
+@pytest.mark.parametrize("view", [automatic_election("b", "b", "c"), automatic_election("d", "b", leaderless_for=4)])
+def test_all_are_asked_by_a_synchronous_standby_and_by_any_other_after_a_moment(view):
+    assert readings.peers(view).are_enough is None
+
+
+def test_a_stopped_leader_asks_only_the_candidate_if_that_has_all_wal():
+    view = seen("a", *LEADER, SHUT_DOWN, TO_B, "memory handover b")
+    assert readings.peers(view).first == {"b"}
+    assert are_enough(view, B) and not are_enough(view, replace(B, lsn=CHECKPOINT - 8))
 
 
 @pytest.mark.parametrize(("request_line", "is_enough"), [(TO_B, True), ("request leader a", False)])

@@ -17,6 +17,7 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import operations
 from pgctl.rest.calls import ApiCall
 from pgctl.rest.client import MemberClient
+from tests.unit.agent.fakes import FakeClock
 
 FOREVER = Seconds(3600)
 """A budget that no test outlasts."""
@@ -169,6 +170,26 @@ def test_the_wait_ends_when_the_answers_are_enough(start: Start) -> None:
     ask = [at("a", start(silent).url), at("b", start(answers(200, STATUS)).url)]
     found = CLIENT.status(ask, budget=FOREVER, are_enough=lambda statuses: statuses[1].reachable)
     assert [status.problem for status in found] == ["its answer was not needed", ""]
+
+
+@pytest.mark.parametrize(("needed", "asked"), [(1, "b"), (2, "bac")])
+def test_the_others_are_asked_only_if_the_first_are_not_enough(start: Start, needed: int, asked: str) -> None:
+    begun = []
+
+    class Client(MemberClient):
+        def begin(self, call, *, budget):
+            begun.append(call.name)
+            return super().begin(call, budget=budget)
+
+    client = Client(CtlSection(), clock=FakeClock())  # its time stands still, so the head start never ends
+    ask = [at(name, start(answers(200, STATUS)).url) for name in "abc"]
+    found = client.status(ask, budget=FOREVER, first=frozenset("b"), are_enough=lambda each: each[needed].reachable)
+    assert found[needed].reachable and begun == list(asked)
+
+
+def test_a_silent_member_that_comes_first_does_not_hold_up_the_others(start: Start) -> None:
+    ask = [at("a", start(silent).url), at("b", start(answers(200, STATUS)).url)]
+    assert CLIENT.status(ask, budget=FOREVER, first=frozenset("a"), are_enough=lambda each: each[1].reachable)[1].reachable
 
 
 def test_a_silent_member_is_waited_for_once_and_counts_again_when_it_answers(start: Start) -> None:
