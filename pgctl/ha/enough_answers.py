@@ -4,7 +4,7 @@ Each function gets the view with the answers so far, in which the other members 
 on that very view, by the usual rules. So no missing answer is taken for a vote, and every proof holds as it does when an
 answer is lost. Beyond that, each function says why the missing answers could not have led to a better decision.
 
-No such function lets a member win an automatic election. Any member that it asks may have more WAL, or may go first for
+No member wins an automatic election on such a view (race.70), because any other may have more WAL, or may go first for
 another reason.
 """
 

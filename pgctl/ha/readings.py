@@ -126,6 +126,8 @@ def _until(has_enough_answers: Callable[[ReadView], bool], view: ReadView, quest
     request = view.cluster.failover_request
     named = (view.recall(Vacancy).former_leader, request and request.candidate)
     first = frozenset(name for name, _ in question.members if name in named or view.cluster.sync.lists(name))
+    if request is not None and not request.candidate:  # the choice among the members needs all answers
+        first = frozenset()
     return replace(question, are_enough=are_enough, first=first)
 
 

@@ -259,7 +259,8 @@ class MemberClient:
         """Returns a status for each of `calls` as soon as they are enough, or None once no required call is open."""
         began = self._clock.now()
         required = _required(pending_calls, optional)
-        statuses = {call.name: peer_status(CallResult(call, problem="its answer was not needed")) for call in calls}
+        unneeded = (CallResult(call, problem="its answer was not needed", is_cut_short=True) for call in calls)
+        statuses = {result.call.name: peer_status(result) for result in unneeded}
         open_calls = list(pending_calls)
         is_first_look = True
         while (now := self._clock.now()) < deadline:

@@ -45,8 +45,12 @@ def wait_ineligible(view: ReadView) -> Plan:
 
 
 def wait_for_candidate(view: ReadView) -> Plan:
-    """Stays a standby while another member takes over on request. Its leader lock will wake the loop."""
-    return replace(reconcile.standby_routine(view), wake_in=waiting.SOON)
+    """Stays a standby while another member takes over on request."""
+    request = view.cluster.failover_request
+    plan = follow_soon(view)
+    if request is None or not request.candidate:
+        return plan
+    return replace(plan, wake_on_members=False, wake_on_keys_of=frozenset({request.candidate}))
 
 
 def wait_for_rivals(view: ReadView) -> Plan:

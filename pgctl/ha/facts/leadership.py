@@ -67,7 +67,8 @@ def _show_positions(view: View) -> str:
     """Lists the WAL position of each member, as it counts in an election."""
     if view.peers is None:
         return "no other member was asked"
-    others = (f"{peer.name} at {lsns.show(peer.lsn)}" if peer.lsn else f"{peer.name} is unreachable" for peer in view.peers)
+    awaited = (peer for peer in view.peers if not peer.is_cut_short)
+    others = (f"{peer.name} at {lsns.show(peer.lsn)}" if peer.lsn else f"{peer.name} is unreachable" for peer in awaited)
     own_lsn = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
     return f"{', '.join(others) or 'there is no other member'}; here {own_lsn}"
 
@@ -270,7 +271,7 @@ def vote_needed(view: View) -> bool:
     "every member that answers has noticed that the leader is gone",
 )
 def members_unaware(view: View) -> bool:
-    return view.peers is None or bool(candidates.unaware_members(view))
+    return not candidates.were_all_awaited(view) or bool(candidates.unaware_members(view))
 
 
 @fact(

@@ -112,6 +112,11 @@ def _may_donate_wal(view: ReadView, member: Member) -> bool:
     )
 
 
+def were_all_awaited(view: View) -> bool:
+    """Returns whether the members were asked, and the question has not ended early (`enough_answers`)."""
+    return view.peers is not None and not any(peer.is_cut_short for peer in view.peers)
+
+
 def unaware_members(view: View) -> tuple[str, ...]:
     """Returns the members that answered, but have not probed their server since the leader vanished.
 

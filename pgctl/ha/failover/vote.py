@@ -9,7 +9,7 @@ of all members (`failsafe_service`). So it confirms nothing before it knows the 
 learns of the election from a member that can.
 """
 
-from pgctl.ha.failover import candidates
+from pgctl.ha.failover import candidates, failover_requests
 from pgctl.ha.lease import failsafe
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View, was_read
@@ -93,6 +93,8 @@ def second_question(view: View) -> AskPeers | None:
     peers = view.peers or ()
     if not was_read(view) or view.cluster.leader is not None or not failover_outcome.is_primary_retired(view.cluster, peers):
         return None
+    if not candidates.were_all_awaited(view) and not failover_requests.is_due_for_this_member(view):
+        return None  # this cycle cannot win, so it needs no votes
     attached = {peer.name for peer in peers if peer.detached is False and view.cluster.sync.is_standby(peer.name)}
     voters = tuple((name, api_url) for name, api_url in candidates.electorate(view) if name in attached)
     return AskPeers(voters) if voters else None

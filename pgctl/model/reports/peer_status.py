@@ -110,7 +110,7 @@ class PeerStatus:
     unserved: bool = False
     """The member's host is up, but refuses the connection, so no agent listens there."""
     is_cut_short: bool = False
-    """The caller's --timeout left the member too little time, so its silence says nothing."""
+    """The caller has not awaited the answer, because of --timeout or because it had enough. So the silence says nothing."""
     other_agent: bool = False
     """The agent of another member or cluster has this member's address."""
     report: MemberReport = NO_REPORT

@@ -102,6 +102,16 @@ def test_all_are_asked_by_a_synchronous_standby_and_by_any_other_after_a_moment(
     assert readings.peers(view).are_enough is None
 
 
+@pytest.mark.parametrize(("third", "rule"), [(SILENT, "race.85"), (replace(SILENT, is_cut_short=True), "race.70")])
+def test_no_member_wins_an_automatic_election_unless_all_answers_were_awaited(third, rule):
+    view = replace(automatic_election("b", "b", leaderless_for=2), peers=(STOPPED, third))
+    assert decide.decide(view, CORE).rule == rule
+
+
+def test_no_member_comes_first_if_the_request_names_none():
+    assert not readings.peers(election(request="request leader a")).first
+
+
 def test_a_stopped_leader_asks_only_the_candidate_if_that_has_all_wal():
     view = seen("a", *LEADER, SHUT_DOWN, TO_B, "memory handover b")
     assert readings.peers(view).first == {"b"}

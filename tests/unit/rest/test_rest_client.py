@@ -169,7 +169,7 @@ def test_the_optional_are_not_waited_for(start: Start) -> None:
 def test_the_wait_ends_when_the_answers_are_enough(start: Start) -> None:
     ask = [at("a", start(silent).url), at("b", start(answers(200, STATUS)).url)]
     found = CLIENT.status(ask, budget=FOREVER, are_enough=lambda statuses: statuses[1].reachable)
-    assert [status.problem for status in found] == ["its answer was not needed", ""]
+    assert [(status.problem, status.is_cut_short) for status in found] == [("its answer was not needed", True), ("", False)]
 
 
 @pytest.mark.parametrize(("needed", "asked"), [(1, "b"), (2, "bac")])
