@@ -89,7 +89,8 @@ def to_stand_back(view: ReadView) -> bool:
     """
     listed = (peer for peer in view.peers or () if peer.reachable and view.cluster.sync.lists(peer.name))
     can_take_over = any(election.blocker(candidates.election_for(view), peer) is None for peer in listed)
-    return can_take_over and not leadership.eligible(view)
+    is_lock_explained = not leadership.former_leader_may_accept_writes(view)  # or the log would warn of an early loss
+    return can_take_over and is_lock_explained and not leadership.eligible(view)
 
 
 def to_give_way(view: ReadView) -> bool:
