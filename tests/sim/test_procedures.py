@@ -309,3 +309,13 @@ def test_a_run_that_is_yet_to_be_repeated_ends_before_the_healing():
     outcome = run(1, Plan(9.0, "", (act,), after=0.0, first="a"))
     pauses = [each for each in outcome.record.events if isinstance(each, Ran) and each.procedure == "pause"]
     assert not outcome.violations and [each.at < outcome.record.healed_at for each in pauses] == [True, True]
+
+
+def test_a_run_does_not_await_a_broken_standby_that_another_run_has_restarted():
+    caller = Caller(has_terminal=True, answers_after=12.0, trouble="SIGTERM", step=4)
+    restart = Act(2.0, "pgctl restart --pending --force", LEADER, 20.0, "twice", 1.5, pause=0.505458260339985, caller=caller)
+    plan = Plan(9.0, "", (Act(1.5, "change a size", "other", 1.0), restart), Mode.SYNCHRONOUS, after=0.0, first="a")
+    tags = tuple(("c", tag, True) for tag in ("nostream", "nofailover", "nosync"))
+    plan = replace(plan, beside=(Mode.FAILSAFE,), tags=tags, voters=tuple("abc"), failover_on_crash=True)
+    events = play(replace(plan, lasting=(Act(0.0, "refuse stream", "synchronous"),)), 77000001)
+    assert {code for _, code in codes(events)} == {0}

@@ -134,6 +134,8 @@ class Observation:
     """What the agents of the members in `Sources.explained` say that they are doing, by name."""
     restarted: frozenset[str] = frozenset()
     """These members were seen restarting on somebody else's request."""
+    without_stream: frozenset[str] = frozenset()
+    """These standbys lacked their stream before any such restart, and have not been seen with it since."""
     waits: Mapping[str, Progress] = field(default_factory=dict)
     """The progress of each wait that has begun since the last step ended, by `Wait.subject`."""
 

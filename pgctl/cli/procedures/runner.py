@@ -168,13 +168,16 @@ class Runner:
         return print_and_check
 
     def _with_restart_tracking(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
-        """Wraps a condition so that each observation first records which members are restarting.
+        """Wraps a condition so that each observation first records which members are restarting, and which lack a stream.
 
         It is used only while no request of this run is under way, so somebody else has requested these restarts.
         """
 
         def note_and_check(seen: Observation) -> R:
-            self.seen = replace(seen, restarted=seen.restarted | restarts.restarting_members(seen.picture.cluster))
+            restarted = seen.restarted | restarts.restarting_members(seen.picture.cluster)
+            streaming = {standby.name for standby in seen.picture.standbys if standby.streams}
+            without_stream = (seen.without_stream - streaming).union(set(seen.picture.lacking_stream) - restarted)
+            self.seen = replace(seen, restarted=restarted, without_stream=without_stream)
             return condition(self.seen)
 
         return note_and_check

@@ -94,7 +94,7 @@ class RollingRestart:
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
         """Returns the turns of those among the chosen members that are to restart. Raises as `select_members` does."""
         cluster = current_cluster(seen)
-        not_streaming = [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
+        not_streaming = seen.without_stream.union(standby.name for standby in seen.picture.standbys if standby.lacks_stream)
         return cls(cluster, select_members(cluster, chosen, options), options, not_streaming)
 
     def next_step(self, seen: Observation, turns: Sequence[Turn]) -> RestartServer | None:
