@@ -19,6 +19,8 @@ MODE =
 JOBS = 1
 # make sweep: which protocols, shapes, disturbances or single history (all, when none is named)
 ONLY =
+# make sweep: the file that gets the result of each history. Those that have passed according to it are not played again
+RESULTS = /dev/null
 
 # make fuzz: how many inputs for each parser
 EXAMPLES = 20000
@@ -101,8 +103,8 @@ simulate: venv
 
 # The protocols of two sites have a sweep of their own, and names that begin with "site-". Both are played, whatever the first finds.
 sweep: venv
-	@$(if $(ONLY),$(if $(filter site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep_pairs $(filter site-%,$(ONLY)) --jobs $(JOBS); pairs=$$?; \
-	$(if $(ONLY),$(if $(filter-out site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep $(filter-out site-%,$(ONLY)) --jobs $(JOBS) && exit $$pairs
+	@$(if $(ONLY),$(if $(filter site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep_pairs $(filter site-%,$(ONLY)) --jobs $(JOBS) --results $(RESULTS); pairs=$$?; \
+	$(if $(ONLY),$(if $(filter-out site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep $(filter-out site-%,$(ONLY)) --jobs $(JOBS) --results $(RESULTS) && exit $$pairs
 
 # The slow disk of a busy cluster is a small C library.
 NEED_CC = (. scripts/lib.sh; command -v cc >/dev/null || install_packages gcc libc6-dev)

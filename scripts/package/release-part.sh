@@ -9,7 +9,11 @@ pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
 part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
-part_sweep() { make -s sweep ONLY= JOBS="$(nproc)"; }
+part_sweep() {
+    # The file is named after the agent and the simulator, so that a run continues only from results that still hold.
+    source=$(find pgctl tests -name '*.py' | LC_ALL=C sort | xargs cat | sha256sum | cut -c-12)
+    mkdir -p build/release-check && make -s sweep ONLY= JOBS="$(nproc)" RESULTS="build/release-check/sweep-$source.txt"
+}
 part_e2e() {
     need_emulators && scripts/develop/kube-apiserver.sh >/dev/null && scripts/develop/last-release.sh >/dev/null &&
         pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"

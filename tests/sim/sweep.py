@@ -15,7 +15,7 @@ import multiprocessing
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -260,15 +260,22 @@ def surprises(history: History, violations: Sequence[Finding]) -> list[str]:
     return [f"{where}: {violation}" for violation in violations]
 
 
-def _sweep(chosen: Sequence[History], jobs: int, results_file: Path) -> int:
-    """Plays the histories that the file has no line for, and adds theirs. A history that was wrong is played again."""
+def _result(history: History) -> tuple[str, list[str]]:
+    violations = _judge(history)
+    lines = surprises(history, violations or ())
+    return "wrong" if lines else "without effect" if violations is None else "known" if violations else "right", lines
+
+
+def play_all(chosen: Sequence[Any], result_of: Callable[[Any], tuple[str, list[str]]], jobs: int, results_file: Path) -> int:
+    """Plays the histories that the file has no line for, and adds theirs. A history that was wrong is played again.
+
+    `result_of` returns a history's result, and the lines to print. The exit code is 1 if a result is "wrong".
+    """
     recorded = dict(line.split(" ", 1) for line in results_file.read_text().splitlines()) if results_file.exists() else {}
     results = {history: recorded.get(str(history), "wrong") for history in chosen}
     left = [history for history in chosen if results[history] == "wrong"]
     with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=5) as pool, results_file.open("a") as file:
-        for history, violations in zip(left, pool.imap(_judge, left, chunksize=20), strict=True):
-            lines = surprises(history, violations or ())
-            result = "wrong" if lines else "without effect" if violations is None else "known" if violations else "right"
+        for history, (result, lines) in zip(left, pool.imap(result_of, left, chunksize=20), strict=True):
             results[history] = result
             print(history, result, file=file, flush=True)
             sys.stdout.writelines(f"{line}\n" for line in lines)
@@ -278,16 +285,20 @@ def _sweep(chosen: Sequence[History], jobs: int, results_file: Path) -> int:
     return 1 if counts["wrong"] else 0
 
 
-def main() -> int:
-    """The exit code is 1 if an invariant was violated."""
-    parser = argparse.ArgumentParser(prog="sweep", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join((*PROTOCOLS, *SHAPES, *DISTURBANCES)))
+def command_line(description: str, names: Iterable[str]) -> argparse.ArgumentParser:
+    """Returns the parser of a sweep whose histories have these parts in their names."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(names))
     parser.add_argument("--every", type=int, default=1, metavar="N", help="play only every Nth history")
     parser.add_argument("--steps", action="store_true", help="list the steps, and play nothing")
     parser.add_argument("--jobs", type=int, default=1)
-    parser.add_argument(
-        "--results", type=Path, default=os.devnull, metavar="FILE", help="keep them here, and go on from here"
-    )
+    parser.add_argument("--results", type=Path, default=os.devnull, metavar="FILE", help="keep them here, and go on from it")
+    return parser
+
+
+def main() -> int:
+    """The exit code is 1 if an invariant was violated."""
+    parser = command_line(__doc__, (*PROTOCOLS, *SHAPES, *DISTURBANCES))
     options = parser.parse_args()
     chosen = histories(options.names)[:: options.every]
     if not chosen:
@@ -296,7 +307,7 @@ def main() -> int:
         for name, step in {f"{each.protocol}/{each.shape}/{each.step}": step_of(each) for each in chosen}.items():
             sys.stdout.write(f"{name:36} {step.at:7.3f}  {step.member}: {step.what}\n")
         return 0
-    return _tell(chosen[0]) if len(chosen) == 1 else _sweep(chosen, options.jobs, options.results)
+    return _tell(chosen[0]) if len(chosen) == 1 else play_all(chosen, _result, options.jobs, options.results)
 
 
 if __name__ == "__main__":

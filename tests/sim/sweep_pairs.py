@@ -7,8 +7,6 @@ site. Each NAME chooses the histories that have all its parts. If that leaves on
 The invariants are those of `two_sites_checks`. Besides, a pause or a full DCS must leave one cluster that accepts writes.
 """
 
-import argparse
-import multiprocessing
 import sys
 from collections.abc import Sequence
 from functools import cache, partial
@@ -162,17 +160,16 @@ def _expect_writes(history, disturbed_site, kind) -> None:
         history.checks.violated("no cluster accepts writes", f"beside {kind} at {disturbed_site.name}")
 
 
-def _violations(history: History) -> dict[str, str]:
-    return play(history).violations
+def _result(history: History) -> tuple[str, list[str]]:
+    if violations := play(history).violations:
+        step = step_of(history)
+        return "wrong", [f"{history} (before {step.member}: {step.what}): {violations}"]
+    return "right", []
 
 
 def main() -> int:
     """The exit code is 1 if an invariant was violated."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join((*PROTOCOLS, *DISTURBANCES)))
-    parser.add_argument("--every", type=int, default=1, metavar="N", help="play only every Nth history")
-    parser.add_argument("--steps", action="store_true", help="list the steps, and play nothing")
-    parser.add_argument("--jobs", type=int, default=1)
+    parser = sweep.command_line(__doc__, (*PROTOCOLS, *DISTURBANCES))
     options = parser.parse_args()
     chosen = histories(options.names)[:: options.every]
     if not chosen:
@@ -185,15 +182,7 @@ def main() -> int:
         outcome = play(chosen[0])
         sys.stdout.writelines(f"{line}\n" for line in outcome.story)
         return 1 if outcome.violations else 0
-    failed = 0
-    with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=20) as pool:
-        for history, violations in zip(chosen, pool.imap(_violations, chosen), strict=True):
-            failed += bool(violations)
-            if violations:
-                sys.stdout.write(f"{history} (before {step_of(history).member}: {step_of(history).what}): {violations}\n")
-                sys.stdout.flush()
-    sys.stdout.write(f"{len(chosen)} histories: {failed} with violations\n")
-    return 1 if failed else 0
+    return sweep.play_all(chosen, _result, options.jobs, options.results)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,8 @@
 """A sample of the sweep, and that its disturbances strike where they should."""
 
 from dataclasses import replace
+from multiprocessing.pool import ThreadPool
+from types import SimpleNamespace
 
 import pytest
 
@@ -80,3 +82,17 @@ def test_names_choose_histories():
     assert {each.disturbance for each in chosen} == DISTURBANCES.keys()
     assert sweep.histories([str(chosen[40])]) == [chosen[40]]
     assert sweep.histories(["switchover/on/no-such-disturbance"]) == []
+
+
+def _right_but_for_c(name):
+    return ("wrong", [f"{name} fails"]) if name == "c" else ("right", [])
+
+
+def test_a_sweep_continues_from_its_results_and_plays_a_wrong_history_again(tmp_path, capsys, monkeypatch):
+    threads = SimpleNamespace(Pool=lambda jobs, **_: ThreadPool(jobs))  # a worker of pytest must not fork
+    monkeypatch.setattr(sweep.multiprocessing, "get_context", lambda _: threads)
+    results = tmp_path / "results"
+    results.write_text("a known\nb wrong\n")
+    assert sweep.play_all("abc", _right_but_for_c, 1, results) == 1
+    assert results.read_text() == "a known\nb wrong\nb right\nc wrong\n"
+    assert capsys.readouterr().out == "c fails\n3 histories: 1 known, 1 right, 1 wrong\n"
