@@ -34,6 +34,19 @@ def test_patroni_does_what_it_can_and_refuses_the_rest(patroni):
     assert "c answers POST /drain: 501" in story
 
 
+def test_without_a_leader_an_agent_of_pgctl_takes_the_failover_to_a_member_under_patroni():
+    tags = (("c", "nofailover", True),)
+    acts = (
+        Act(1.0, "pgctl pause", LEADER, 70),
+        Act(8.0, "lose host", LEADER, 60),
+        Act(25.0, "pgctl failover --candidate MEMBER", "b"),
+    )
+    outcome = run(1, Plan(9.0, "", acts, after=0.0, tags=tags, first="a", patroni=(("b", VERSIONS[0]),)))
+    assert not outcome.violations, shorter(outcome)
+    assert any('POST /failover to c {"candidate":"b"}' in line for line in outcome.story)
+    assert any("b: accepts writes (promoted)" in line for line in outcome.story)
+
+
 def test_patroni_restarts_a_standby_while_there_is_no_leader():
     tags = (("b", "nofailover", True), ("c", "nofailover", True))
     plan = Plan(

@@ -256,16 +256,32 @@ def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     """Returns the members whose agents can take the request: the leader, then the candidate, then the others by name."""
     recipients = {name for name, status in statuses.items() if status.answered}
     recipients -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
-    unreached = {agent.name for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses)}
-    if not request.switchover and request.candidate in unreached:
+    if not request.switchover and _misses(cluster.leader_name or "", request.candidate or "", cluster, statuses):
         recipients.discard(cluster.leader_name or "")  # it could not check the candidate
     if request.restored_to:
         recipients = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
 
+    preferred = [cluster.leader_name, *_stand_ins(cluster, request.candidate or "", statuses), request.candidate]
     return sorted(
         (member for member in cluster.members if member.name in recipients),
-        key=lambda member: (member.name != cluster.leader_name, member.name != request.candidate, member.name),
+        key=lambda member: (preferred.index(member.name) if member.name in preferred else len(preferred), member.name),
     )
+
+
+def _stand_ins(cluster: Cluster, candidate: str, statuses: Mapping[str, PeerStatus]) -> list[str]:
+    """Returns the agents of pgctl that can take the request instead of a candidate under Patroni, while nobody leads.
+
+    Patroni would store it even if a member has become the leader meanwhile, which would then be stopped unannounced.
+    """
+    if cluster.leader is not None or candidate not in statuses or not statuses[candidate].patroni:
+        return []
+    able = (name for name, status in statuses.items() if not status.patroni and status.can_use_dcs(cluster.settings.ttl))
+    return sorted(name for name in able if not _misses(name, candidate, cluster, statuses))
+
+
+def _misses(observer: str, candidate: str, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> bool:
+    """Returns whether that member is known not to reach the candidate's agent."""
+    return any(agent.name == candidate for agent in agent_links.unreached_by(observer, cluster, statuses))
 
 
 def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall) -> MemberResult | PendingCall:
