@@ -278,6 +278,23 @@ def test_failover_without_a_leader(prod: FakeCluster) -> None:
     assert prod.agent("b").changes() == [("POST", "/failover", {"candidate": "b"})]
 
 
+@pytest.mark.parametrize(("has_new_leader", "code", "asked"), [(False, 0, 1), (True, 1, 0)])
+def test_patroni_gets_a_failover_that_its_stand_in_declines_unless_a_member_leads_by_now(prod, has_new_leader, code, asked):
+    prod.store.delete("leader", budget=BUDGET)
+    prod.store.delete("members/a", budget=BUDGET)
+    prod.agent("b").answers["POST", "/failover"] = (200, "")
+    prod.agent("c").answers["GET", "/patroni"][1].update(pgctl={}, dcs_last_seen=int(time.time()))
+
+    def decline(_: object) -> Reply:
+        if has_new_leader:
+            promote(prod, "c", old=None)
+        return 412, "failover is not possible"
+
+    prod.agent("c").answers["POST", "/failover"] = decline
+    assert prod.run("failover", "--candidate", "b", "--force", "--no-wait").exit_code == code
+    assert (len(prod.agent("c").changes()), len(prod.agent("b").changes())) == (1, asked)
+
+
 def test_failover_needs_a_candidate(prod: FakeCluster) -> None:
     result = prod.run("failover", "--force")
     assert result.exit_code == 1 and "a failover needs a candidate" in result.stderr

@@ -240,12 +240,18 @@ def _send(
     operation: Operation[FailoverRequest, str],
 ) -> MemberResult | PendingCall:
     """Sends the request to the first agent that can be reached, or else writes it to the DCS."""
+    stand_in = _stand_in(cluster, request, statuses)
     for member in _members_to_ask(cluster, request, statuses):
         sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
         knows_only_failover = isinstance(sent, MemberResult) and sent.is_not_implemented
         if operation is operations.SWITCHOVER and knows_only_failover:
             sent = _post(context, cluster, request, ApiCall.for_operation(member, operations.FAILOVER, request))
-        if isinstance(sent, PendingCall) or sent.outcome is not Outcome.UNREACHABLE:
+        if isinstance(sent, PendingCall):
+            return sent
+        # A stand-in must not keep the candidate from a request that it would accept itself.
+        has_declined = member.name == stand_in and sent.outcome in (Outcome.REFUSED, Outcome.FAILED)
+        goes_to_next = has_declined and context.read_keys(cluster.scope).leader is None
+        if sent.outcome is not Outcome.UNREACHABLE and not goes_to_next:
             return sent
     if request.restored_to:
         raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was requested.")
@@ -253,35 +259,32 @@ def _send(
 
 
 def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> list[Member]:
-    """Returns the members whose agents can take the request: the leader, then the candidate, then the others by name."""
+    """Returns the members whose agents can take the request: the leader or a stand-in, the candidate, then the others."""
     recipients = {name for name, status in statuses.items() if status.answered}
     recipients -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
-    if not request.switchover and _misses(cluster.leader_name or "", request.candidate or "", cluster, statuses):
+    unreached = {agent.name for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses)}
+    if not request.switchover and request.candidate in unreached:
         recipients.discard(cluster.leader_name or "")  # it could not check the candidate
     if request.restored_to:
         recipients = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
 
-    preferred = [cluster.leader_name, *_stand_ins(cluster, request.candidate or "", statuses), request.candidate]
+    preferred = [cluster.leader_name, _stand_in(cluster, request, statuses), request.candidate]
     return sorted(
         (member for member in cluster.members if member.name in recipients),
         key=lambda member: (preferred.index(member.name) if member.name in preferred else len(preferred), member.name),
     )
 
 
-def _stand_ins(cluster: Cluster, candidate: str, statuses: Mapping[str, PeerStatus]) -> list[str]:
-    """Returns the agents of pgctl that can take the request instead of a candidate under Patroni, while nobody leads.
+def _stand_in(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str | None:
+    """Returns an agent of pgctl that is asked before a candidate under Patroni, while nobody leads.
 
     Patroni would store it even if a member has become the leader meanwhile, which would then be stopped unannounced.
     """
-    if cluster.leader is not None or candidate not in statuses or not statuses[candidate].patroni:
-        return []
+    candidate = statuses.get(request.candidate or "")
+    if cluster.leader is not None or candidate is None or not candidate.patroni:
+        return None
     able = (name for name, status in statuses.items() if not status.patroni and status.can_use_dcs(cluster.settings.ttl))
-    return sorted(name for name in able if not _misses(name, candidate, cluster, statuses))
-
-
-def _misses(observer: str, candidate: str, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> bool:
-    """Returns whether that member is known not to reach the candidate's agent."""
-    return any(agent.name == candidate for agent in agent_links.unreached_by(observer, cluster, statuses))
+    return min(able, default=None)
 
 
 def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall) -> MemberResult | PendingCall:
