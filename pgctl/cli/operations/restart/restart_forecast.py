@@ -54,7 +54,7 @@ def unreachable_members(seen: Observation) -> dict[str, str]:
 
 def await_streams(seen: Observation) -> Wait | None:
     """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no warning."""
-    names = seen.picture.lacking_stream
+    names = sorted(seen.without_stream.union(seen.picture.lacking_stream))  # the former may be restarting just now
     longest = _RECONNECT_TIMEOUT + seen.keys.settings.loop_wait
     return seen.wait_at_most("streams", f"{names[0]} does not stream", longest) if names else None
 
