@@ -319,3 +319,14 @@ def test_a_run_does_not_await_a_broken_standby_that_another_run_has_restarted():
     plan = replace(plan, beside=(Mode.FAILSAFE,), tags=tags, voters=tuple("abc"), failover_on_crash=True)
     events = play(replace(plan, lasting=(Act(0.0, "refuse stream", "synchronous"),)), 77000001)
     assert {code for _, code in codes(events)} == {0}
+
+
+def test_a_recovery_that_only_follows_the_restore_hands_over_from_a_new_leader_too():
+    caller = Caller(trouble="request late", step=3, late_by=40.0)
+    recover = Act(9.47788788847236, "pgctl recover --to TARGET", LEADER, 8.0, "twice", 1.43, caller=caller)
+    acts = (recover, Act(14.199229125634687, "switchover", "synchronous"))
+    events = play(
+        Plan(9.0, "", acts, Mode.SYNCHRONOUS, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True), 78000296
+    )
+    runs = [each for each in events if isinstance(each, Ran) and each.procedure == "recover"]
+    assert [(each.code, "c stops" in each.output, "are kept on a" in each.output) for each in runs] == [(0, True, True)] * 2

@@ -71,8 +71,9 @@ def _has_taken_over_during_restore(record: Record, ran: Ran, stop: StoppedOnRequ
     """A restore may take hours, and the handover to its data costs the same whoever has become the leader meanwhile."""
     if ran.procedure != "recover" or stop.member != stop.primary:
         return False
-    first, last = ran.requests[0].sent_at, ran.requests[-1].sent_at
-    return any(each.holder == stop.member and first < each.at < last for each in runs.events(record, KeySet))
+    # A run that finds the restore under way only follows it, so its first request is that for the handover.
+    agreed_at, last = ran.answered_at or ran.began, ran.requests[-1].sent_at
+    return any(each.holder == stop.member and agreed_at < each.at < last for each in runs.events(record, KeySet))
 
 
 def _is_promoted_before_restore(record: Record, ran: Ran, stop: StoppedOnRequest) -> bool:
