@@ -41,9 +41,10 @@ from pgctl.primitives.errors import (
 from pgctl.primitives.net import Http, Response, Tls, basic_auth_header, json_body
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import certificates, schema
+from pgctl.rest import certificates, pending, schema
 from pgctl.rest.calls import ApiCall, CallResult, check_identity, failure_in, peer_status, url_error, why_access_denied
 from pgctl.rest.operation import A, Operation, Q
+from pgctl.rest.pending import PendingCall
 from pgctl.rest.silence import SilentAgents
 
 _ANSWER_LIMIT = 16 * 1024**2
@@ -56,7 +57,6 @@ The remainder ensures that the caller is still waiting, and learns that the requ
 """
 _MEANINGFUL_SILENCE_S = 2.0
 """If the time limit of the caller ends a wait sooner than this, the silence says nothing about the member."""
-_SHORTEST_POLL_S = 0.002
 _HEAD_START_S = 0.1
 """The longest that the members which are asked first delay the question to the others."""
 _BACK_WITHIN = Seconds(0.2)
@@ -77,30 +77,6 @@ class Passage(NamedTuple):
     premises: Premises | None = None
     send: Callable[[Callable[[], CallResult]], CallResult | None] = lambda call: call()
     """Makes the call, or returns None if it may not leave any more."""
-
-
-class PendingCall:
-    """A call that runs in another thread."""
-
-    def __init__(self, call: ApiCall, send: Callable[[], CallResult]) -> None:
-        self.call = call
-        self._sending: Call[CallResult] | CallResult
-        """The running call, or its failure if it could not be started."""
-        try:
-            self._sending = Call(send, "member")
-        except RuntimeError as error:  # no thread can be created
-            self._sending = CallResult(call, problem=str(error))
-
-    def answer(self, wait: Seconds) -> CallResult | None:
-        """Returns the call's result, or None if it does not come within `wait`."""
-        if isinstance(self._sending, CallResult):
-            return self._sending
-        return self._sending.result() if self._sending.ended.wait(wait) else None
-
-
-def _required(pending_calls: Sequence[PendingCall], optional: frozenset[str]) -> Sequence[PendingCall]:
-    """Returns the calls that get the whole budget. If all members are optional, all calls do."""
-    return [pending for pending in pending_calls if pending.call.name not in optional] or pending_calls
 
 
 def listening(client: "MemberClient", members: Sequence[Member], statuses: Iterable[PeerStatus]) -> frozenset[str]:
@@ -238,44 +214,16 @@ class MemberClient:
         began = self._clock.now()
         deadline = began + budget
         early = {call.name: self.begin(call, budget=budget) for call in calls if call.name in first}
+        await_enough = partial(pending.await_enough, self._clock, calls, optional=optional)
         if are_enough and 0 < len(early) < len(calls):
             head_start_end = began + min(_HEAD_START_S, budget / 10)
-            if statuses := self._await_enough(calls, tuple(early.values()), head_start_end, optional, are_enough):
+            if statuses := await_enough(tuple(early.values()), head_start_end, are_enough):
                 return statuses
             budget = Seconds(deadline - self._clock.now())
         pending_calls = [early.get(call.name) or self.begin(call, budget=budget) for call in calls]
-        if are_enough and (statuses := self._await_enough(calls, pending_calls, deadline, optional, are_enough)):
+        if are_enough and (statuses := await_enough(pending_calls, deadline, are_enough)):
             return statuses
         return tuple(map(peer_status, self._collect_results(pending_calls, deadline, budget, optional, grace)))
-
-    def _await_enough(
-        self,
-        calls: Sequence[ApiCall],
-        pending_calls: Sequence[PendingCall],
-        deadline: float,
-        optional: frozenset[str],
-        are_enough: Callable[[tuple[PeerStatus, ...]], bool],
-    ) -> tuple[PeerStatus, ...] | None:
-        """Returns a status for each of `calls` as soon as they are enough, or None once no required call is open."""
-        began = self._clock.now()
-        required = _required(pending_calls, optional)
-        unneeded = (CallResult(call, problem="its answer was not needed", is_cut_short=True) for call in calls)
-        statuses = {result.call.name: peer_status(result) for result in unneeded}
-        open_calls = list(pending_calls)
-        is_first_look = True
-        while (now := self._clock.now()) < deadline:
-            ended = {pending: result for pending in open_calls if (result := pending.answer(Seconds(0)))}
-            statuses |= {pending.call.name: peer_status(result) for pending, result in ended.items()}
-            if (ended or is_first_look) and are_enough(tuple(statuses.values())):
-                return tuple(statuses.values())
-            is_first_look = False
-            open_calls = [pending for pending in open_calls if pending not in ended]
-            awaited = next((pending for pending in open_calls if pending in required), None)
-            if awaited is None:
-                break
-            # Another call may end first. That is noticed with a delay of a fifth of its time at most.
-            awaited.answer(Seconds(min(max(_SHORTEST_POLL_S, (now - began) / 5), deadline - now)))
-        return None
 
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str
@@ -291,11 +239,11 @@ class MemberClient:
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
         pending_calls = [self.begin(call, budget=budget) for call in calls]
 
-        early_results = self._wait_for_results(pending_calls, deadline - min(_PROBE_TIMEOUT, budget / 2))
+        early_results = pending.await_results(self._clock, pending_calls, deadline - min(_PROBE_TIMEOUT, budget / 2))
         slow_members = [member for member, result in zip(members, early_results, strict=True) if result is None]
         probes = self._start_probes(slow_members)
 
-        results = self._wait_for_results(pending_calls, deadline)
+        results = pending.await_results(self._clock, pending_calls, deadline)
         statuses = tuple(
             peer_status(result or self._timed_out(call, deadline, budget))
             for call, result in zip(calls, results, strict=True)
@@ -379,11 +327,11 @@ class MemberClient:
         grace: float = 0.0,
     ) -> tuple[CallResult, ...]:
         """Waits for the calls. Those to the members in `optional` have only `grace` seconds once all others have ended."""
-        self._wait_for_results(_required(pending_calls, optional), deadline)
-        results = self._wait_for_results(pending_calls, min(deadline, self._clock.now() + grace))
+        pending.await_results(self._clock, pending.required(pending_calls, optional), deadline)
+        results = pending.await_results(self._clock, pending_calls, min(deadline, self._clock.now() + grace))
         return tuple(
-            result or self._timed_out(pending.call, deadline, budget)
-            for pending, result in zip(pending_calls, results, strict=True)
+            result or self._timed_out(pending_call.call, deadline, budget)
+            for pending_call, result in zip(pending_calls, results, strict=True)
         )
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
@@ -428,10 +376,6 @@ class MemberClient:
     def close(self) -> None:
         self._http.close()
         self._http_for_polls.close()
-
-    def _wait_for_results(self, pending_calls: Sequence[PendingCall], deadline: float) -> list[CallResult | None]:
-        """Returns the result of each call, or None for one that has not ended by the deadline."""
-        return [pending.answer(Seconds(max(0.0, deadline - self._clock.now()))) for pending in pending_calls]
 
     def _call_intended_member(self, call: ApiCall, deadline: Instant, passage: Passage) -> CallResult:
         """Makes the call if the agent is the intended member. Any other agent counts as no answer.

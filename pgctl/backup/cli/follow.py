@@ -34,7 +34,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest.calls import ApiCall
-from pgctl.rest.client import PendingCall
+from pgctl.rest.pending import PendingCall
 
 _ANSWER_WITHIN = Seconds((operations.RECOVER.within or 0.0) + 5.0)
 """The answer comes when the member has checked the archive, or when the agent's own time for that is over."""

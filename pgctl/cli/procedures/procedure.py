@@ -27,7 +27,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
-from pgctl.rest.client import PendingCall
+from pgctl.rest.pending import PendingCall
 from pgctl.verdict.reading import Reading
 
 R = TypeVar("R")

@@ -22,7 +22,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import Seconds
-from pgctl.rest.client import PendingCall
+from pgctl.rest.pending import PendingCall
 from pgctl.verdict.reading import Reading
 
 # A change in the DCS is noticed at once, but the members' answers have to be polled. Most waits are short, so the runner

@@ -19,7 +19,8 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.net import Response
 from pgctl.primitives.units import Seconds
 from pgctl.rest.calls import ApiCall
-from pgctl.rest.client import MemberClient, PendingCall
+from pgctl.rest.client import MemberClient
+from pgctl.rest.pending import PendingCall
 
 PATIENCE = Seconds(120.0)
 """Only a hang takes so long."""

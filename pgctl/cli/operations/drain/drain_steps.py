@@ -23,8 +23,8 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_count, show_duration, show_list
 from pgctl.rest import operations
-from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import BeginDrain, Clients, EndSessions, NamedMember
+from pgctl.rest.pending import PendingCall
 from pgctl.verdict import reboot
 
 _LOAD_BALANCER_TIMEOUT = 480.0

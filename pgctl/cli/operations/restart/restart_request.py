@@ -18,8 +18,8 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import TimeIsUp
 from pgctl.primitives.units import Seconds
 from pgctl.rest.calls import ApiCall
-from pgctl.rest.client import PendingCall
 from pgctl.rest.operation import Operation, Q
+from pgctl.rest.pending import PendingCall
 
 _POLL_INTERVAL = Seconds(1.0)
 _ANSWER_WITHIN = 10.0

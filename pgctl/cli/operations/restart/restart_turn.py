@@ -35,8 +35,8 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import parse_duration, parse_seconds, version_number
 from pgctl.rest import operations
-from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
+from pgctl.rest.pending import PendingCall
 
 _DELAYED_STANDBY_TIMEOUT = 5.0
 """Seconds to wait for a standby that seems delayed. If it is not, it replays the WAL of its primary's restart by then."""

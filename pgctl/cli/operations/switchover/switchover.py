@@ -35,8 +35,8 @@ from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Seconds
 from pgctl.rest import operations
 from pgctl.rest.calls import ApiCall
-from pgctl.rest.client import PendingCall
 from pgctl.rest.operation import Operation
+from pgctl.rest.pending import PendingCall
 
 _ARRIVAL_POLL_INTERVAL = Seconds(0.1)
 """Seconds between two polls for whether a request has arrived."""
