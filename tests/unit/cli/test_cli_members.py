@@ -362,6 +362,15 @@ def test_the_leader_lock_does_not_move_where_the_server_is_new_enough(prod: Fake
     assert "restarted as a standby" in prod.run(*order, "16.15").stdout
 
 
+def test_a_dry_run_needs_no_successor_for_a_leader_that_is_new_enough(prod: FakeCluster) -> None:
+    prod.agent("a").answers["GET", "/explain"] = (200, {"job": None})
+    for name in ("b", "c"):
+        prod.member(name, tags={"nofailover": True})
+    order = ("restart", "a", "--switchover", "--dry-run", "--pg-version")
+    assert prod.run(*order, "16.14").exit_code == 0
+    assert prod.run(*order, "16.15").exit_code == 1
+
+
 def test_a_dry_run_says_what_would_be_restarted_or_copied_and_who_would_not_take_it(prod: FakeCluster) -> None:
     for name in ("a", "b", "c"):
         prod.agent(name).answers["GET", "/explain"] = (200, {"job": None})

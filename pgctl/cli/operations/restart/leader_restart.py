@@ -49,14 +49,14 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         """Returns None if the switchover may be requested now, a Wait, or the turn of a leader that is not restarted."""
         name = self.member.name
-        if obstacle := super().precondition(seen) or _await_synchronous_standby(seen):
+        if obstacle := super().precondition(seen):
             return obstacle
         leader = current_cluster(seen).member(name)
         # An agent checks --pg-version and --pending for a restart, but not for a switchover, so they are checked here.
         is_no_longer_pending = self.options.pending and leader is not None and not leader.pending_restart
-        if self._is_new_enough(seen) or is_no_longer_pending:
+        if self.options.is_new_enough(seen.answer(name)) or is_no_longer_pending:
             return Turn.not_needed(name)
-        why = blocker(seen) or self.await_replay(seen)
+        why = _await_synchronous_standby(seen) or blocker(seen) or self.await_replay(seen)
         if isinstance(why, Wait):
             return why
         return None if why is None else Turn(MemberResult(name, Outcome.REFUSED, why))

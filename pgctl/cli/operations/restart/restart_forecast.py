@@ -255,7 +255,9 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
         scheduled = _with_other_schedule(restart)
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
     expected = _build_forecast(restart, seen, unready, down)
-    switches_over = options.switchover and restart.before.leader_member in restart.members
+    leader = restart.before.leader_member
+    is_left_out = leader is None or options.is_new_enough(seen.answer(leader.name))
+    switches_over = options.switchover and leader in restart.members and not is_left_out
     # The leader would wait for a standby to catch up, but nothing promises that one which does not stream ever will.
     blocker = leader_restart.blocker(seen, final=bool(restart.not_streaming)) if switches_over else None
     if blocker and not any(blocker in problem for problem in expected.problems):

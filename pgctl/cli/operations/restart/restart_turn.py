@@ -31,6 +31,7 @@ from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import forecast, restarts
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import parse_duration, parse_seconds, version_number
@@ -75,6 +76,10 @@ class RestartOptions:
         """Returns how the command's ending names the restart of that member."""
         kind = "scheduled restart" if self.scheduled_at else "restart"
         return f"the {kind} of {name} in {scope}" if self.is_for_fleet else f"the {kind} of {name}"
+
+    def is_new_enough(self, answer: PeerStatus) -> bool:
+        """Returns whether --pg-version leaves this member out."""
+        return self.version is not None and answer.version >= version_number(self.version)
 
     @property
     def request(self) -> Restart:
@@ -246,12 +251,7 @@ class RestartServer(Step[Turn]):
             or self._await_clone(seen)
             or self._await_lowered_limits(seen, member)
         )
-        return Turn.not_needed(name) if hindrance and self._is_new_enough(seen) else hindrance
-
-    def _is_new_enough(self, seen: Observation) -> bool:
-        """Returns whether --pg-version leaves this member out."""
-        wanted = self.options.version
-        return wanted is not None and seen.answer(self.member.name).version >= version_number(wanted)
+        return Turn.not_needed(name) if hindrance and self.options.is_new_enough(seen.answer(name)) else hindrance
 
     def _await_clone(self, seen: Observation) -> Wait | Turn | None:
         """Spares a server from which a member is being cloned. With --pending it first waits for the end of the clone.
