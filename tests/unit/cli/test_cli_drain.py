@@ -147,6 +147,13 @@ def test_an_undrain_that_has_sent_nothing_has_failed(prod, monkeypatch):
     assert result.exit_code == 1 and "b stays drained" in result.stderr and "b" in prod.get("drains")
 
 
+def test_an_undrain_of_a_member_that_is_not_drained_and_does_not_serve_has_failed(prod, monkeypatch):
+    monkeypatch.setattr(drain_conditions, "STEP_TIMEOUT", 0.0)
+    prod.member("b", state="starting")
+    result = prod.run("undrain", "b")
+    assert result.exit_code == 1 and "b does not stream" in result.stderr, result.output
+
+
 def test_undrain_does_not_wait_for_the_blocked_port_of_a_member_that_is_not_drained(prod, monkeypatch):
     monkeypatch.setattr(MemberClient, "listens", lambda *_: True)
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -57,10 +57,7 @@ class _RemoveMark(Step[Stage]):
             return None
         name = self.undraining.name
         hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
-        try:
-            return conditions.wait_for(conditions.why_still_absent, name, seen)
-        except OutcomeUnknown as error:  # nothing was requested yet, so the outcome is known
-            raise PgctlError(error.message, hint=hint) from None
+        return conditions.wait_for(conditions.why_still_absent, name, seen, hint)
 
     def change(self, seen: Observation) -> Change:
         return Change(f"the end of the drain of {self.undraining.name}", advice="`pgctl list` shows the drains.")
@@ -126,7 +123,12 @@ def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> tu
     cluster = context.read_cluster(scope)
     undraining = Undraining(name, was_drained=name in cluster.drains, should_wait=wait)
     runner = Runner(context, cluster)
-    runner.run(undraining.next_step, detail=Detail.DCS_SERVERS if wait else Detail.KEYS)
+    try:
+        runner.run(undraining.next_step, detail=Detail.DCS_SERVERS if wait else Detail.KEYS)
+    except OutcomeUnknown as error:
+        if context.outbox.has_changed is False:  # only a wait has ended, so the outcome is known
+            raise PgctlError(error.message, detail=error.detail, hint=error.hint) from None
+        raise
     description = undraining.describe(scope)
     leader = runner.seen.keys.leader_name
     outcome = Outcome.DONE if undraining.was_drained else Outcome.ALREADY
