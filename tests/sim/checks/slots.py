@@ -3,7 +3,7 @@
 from math import inf
 
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
-from tests.sim.modes import GONE, KEPT, STRAY, Mode
+from tests.sim.modes import GONE, KEPT, STRAY, Mode, timing
 from tests.sim.record import ActBegan, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, ConsumerContinued, SlotChanged, SlotMoved
 
@@ -57,7 +57,20 @@ def _was_found_by_leader(record: Record, member: str, slot: str) -> bool:
     own = [each for each in record.events if isinstance(each, ActBegan | AgentBegan | WritesBegan) and each.member == member]
     began_later = any(each.at + FIRST_CYCLE > made_at for each in own if not isinstance(each, ActBegan))
     was_hurt = any(each.at <= made_at <= each.until for each in own if isinstance(each, ActBegan) and not each.order)
-    return primaries[-1:] == [member] and (was_hurt or (began_later and slot == STRAY))
+    is_unseen = slot == STRAY and (began_later or _was_made_again_within_a_cycle(record, member, slot))
+    return primaries[-1:] == [member] and (was_hurt or is_unseen)
+
+
+def _was_made_again_within_a_cycle(record: Record, member: str, slot: str) -> bool:
+    """Returns whether no cycle need have seen the slot missing. Then it looks like one that a consumer has moved."""
+    assert record.end is not None
+    changes = [
+        each for each in record.events if isinstance(each, SlotChanged) and (each.member, each.slot) == (member, slot)
+    ]
+    if len(changes) < 2:
+        return False
+    dropped, made = changes[-2:]
+    return not dropped.there and made.at - dropped.at <= timing(record.end.ttl)["loop_wait"]
 
 
 def no_gap(record: Record) -> Seen:
