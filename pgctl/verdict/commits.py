@@ -32,10 +32,10 @@ def confirming_standbys(primary: PeerStatus, states: tuple[str, ...] = ("sync", 
 
 
 def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
-    """Returns a message if commits wait for a synchronous standby that is missing, or confirms nothing."""
+    """Returns a message if commits are known to wait for a synchronous standby that is missing, or confirms nothing."""
     needed = standbys_needed(cluster, primary)
     present = len(confirming_standbys(primary))
-    if present >= needed:
+    if present >= needed or not primary.has_listed_standbys:
         # A standby whose packets are dropped stays in pg_stat_replication until wal_sender_timeout.
         stalled_s = primary.report.commits_stalled_s or 0.0
         stall = f"commits wait for a synchronous standby, which has confirmed nothing for {show_duration(stalled_s)}"
@@ -43,6 +43,15 @@ def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
     if not present:
         return "commits wait for a synchronous standby, and none is there"
     return f"commits wait for {needed} synchronous standbys, and the primary has only {present}"
+
+
+def may_wait_unseen(reading: Reading, primary: PeerStatus) -> bool:
+    """Returns whether the primary's agent cannot see the synchronous standbys, and too few of them confirm a stream."""
+    cluster = reading.known_cluster
+    if cluster is None or primary.has_listed_standbys:
+        return False
+    streaming = [name for name in reading.picture.answering_followers if cluster.sync.is_standby(name)]
+    return len(streaming) < standbys_needed(cluster, primary)
 
 
 def would_wait_without(cluster: Cluster, primary: PeerStatus, *absent: str) -> bool:

@@ -171,6 +171,8 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     knows_members = reading.known_cluster is not None
     if knows_members and writes.primary is None and seems_down and (sign := _sign_of_unseen_primary(reading)):
         return f"No primary answers, but one may run: {sign}."
+    if writes.work and writes.primary is not None and commits.may_wait_unseen(reading, writes.primary):
+        return f"The agent of {writes.primary.name} cannot query its server, and commits may wait for a synchronous standby."
     if reading.cluster is None:
         return _why_unknown_without_dcs(reading, leader_runs=writes.primary is not None or not seems_down)
     # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
@@ -187,8 +189,8 @@ def _why_leader_unconfirmed(reading: Reading) -> str | None:
         return f"The agent of {leader.name} refuses this command: {leader.problem}."
     if any(answer.answered for answer in reading.answers):
         # An open port does not show that the server is still a primary. Its standbys' streams have to.
-        if reading.last_leader in reading.listening and not any(standby.streams for standby in reading.picture.standbys):
-            return f"The agent of the leader {reading.last_leader} does not answer, and no standby streams."
+        if reading.last_leader in reading.listening and not reading.picture.answering_followers:
+            return f"The agent of the leader {reading.last_leader} does not answer, and no standby confirms a stream."
         return None
     # No agent answers. An access problem that is no refusal by the agent is a certificate that this host does not trust.
     unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)

@@ -99,6 +99,12 @@ class Picture(NamedTuple):
         return [standby.name for standby in self.standbys if has_upstream and standby.lacks_stream]
 
     @property
+    def answering_followers(self) -> list[str]:
+        """The standbys that have answered, and stream from the last leader itself. A key may outlast the stream by a ttl."""
+        answering = (standby for standby in self.standbys if standby.source is Source.ANSWER and standby.streams)
+        return [standby.name for standby in answering if standby.upstream == self.last_leader]
+
+    @property
     def streaming_without_primary(self) -> list[str]:
         """The standbys that stream from a primary, although no member is one."""
         cluster = self.cluster
@@ -345,7 +351,7 @@ def _is_listed_as_streaming(cluster: Cluster, name: str, answers: Answers) -> bo
 
 def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:
     """Returns whether the agent has lately read pg_stat_replication. A server that it cannot query may still send WAL."""
-    return answer.report.replication is not None and not is_overdue(cluster, answer) and not _has_old_positions(answer)
+    return answer.has_listed_standbys and not is_overdue(cluster, answer) and not _has_old_positions(answer)
 
 
 def _with_replication_state(member: Member, streams: bool | None) -> Member:

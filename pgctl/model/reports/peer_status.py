@@ -133,6 +133,12 @@ class PeerStatus:
         is_before_first_cycle = self.report.rule is None and self.report.looked_age_s is not None
         return bool(self.state) and not (is_before_first_cycle and self.state == State.STOPPED)
 
+    @property
+    def has_listed_standbys(self) -> bool:
+        """Whether `report.replication` is from a query. A primary that refuses its agent has old rows there, or none."""
+        is_unqueried = self.primary and not self.patroni and self.senders is None
+        return self.report.replication is not None and not is_unqueried
+
     def has_read_dcs_within(self, seconds: float) -> bool:
         """Returns whether the member is known to have read the DCS so lately."""
         return bool(self.report.dcs_last_seen) and self.dcs_unseen_for <= seconds

@@ -76,6 +76,8 @@ def answer(member: Member, cluster: Cluster, **own: object) -> dict[str, object]
     behind = end - replayed
     lag = [] if leads else [[age, round(behind * (1 + age % 40 / 50)), round(behind / 2e7)] for age in range(600, 0, -10)]
     kept = {"size": 48 * 1024**2, "slot": "c"} if leads else None
+    streaming = (each for each in cluster.members if each.replication_state == "streaming" and each != member)
+    senders = [{"name": each.name, "state": "streaming"} for each in streaming]
     backup = {"last_backup": CLOCK.wall() - 7 * 3600} if leads else {}
     return {
         "state": member.state,
@@ -86,7 +88,7 @@ def answer(member: Member, cluster: Cluster, **own: object) -> dict[str, object]
         "pgctl": {
             "disk": {"data": {"free": 310 * GB, "total": 500 * GB}},
             "lag": lag,
-            **({"wal_kept": kept} if kept else {}),
+            **({"wal_kept": kept, "senders": senders} if leads else {}),
             **backup,
             **own,
         },

@@ -200,7 +200,7 @@ def test_the_slots_of_a_primary_that_has_stopped_show_no_lag():
 
 
 def test_an_earlier_sync_key_does_not_show_that_commits_wait():
-    """The primary does not say how many standbys it needs, as when its agent cannot log in."""
+    """The primary does not say how many standbys it needs, as during a reload."""
     earlier = PAIR._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
     uncertain = {"standbys_needed": None, "replication": ()}
     assert not judge.writes(reporting(read(earlier), "a", **uncertain)).work
@@ -255,3 +255,26 @@ def test_a_standby_that_is_starting_does_not_vouch_for_a_leader_with_an_open_por
     cluster = PAIR._replace(members=(PAIR.member("a"),), status=Status(END, retain_slots=("b",)))
     seen = PAIR._replace(members=(PAIR.member("a"), starting))
     assert judge.judge(read(cluster, lost="a", seen=seen, listening=frozenset("a"))).level == "unknown"
+
+
+def test_the_key_of_a_standby_does_not_vouch_for_a_leader_with_an_open_port():
+    reading = read(healthy(), lost="ab", listening=frozenset("ab"))
+    assert judge.judge(reading).level == "degraded"
+    assert judge.judge(reporting(reading, "c", replication_state="")).level == "unknown"
+
+
+def test_a_cascading_standby_does_not_vouch_for_a_leader_with_an_open_port():
+    a, b, c = healthy().members
+    cluster = healthy()._replace(members=(a, b, c._replace(tags=c.tags._replace(replicatefrom="b"))))
+    reading = read(cluster, lost="a", listening=frozenset("a"))
+    assert judge.judge(reading).level == "degraded"
+    assert judge.judge(reporting(reading, "b", replication_state="")).level == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("senders", "without_stream", "level"), [(None, "", "healthy"), (None, "b", "unknown"), ((), "b", "down")]
+)
+def test_commits_are_not_said_to_wait_if_the_leader_could_not_list_its_standbys(senders, without_stream, level):
+    reading = read(healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",))))
+    reading = reporting(reporting(reading, "a", senders=senders), without_stream, replication_state="")
+    assert judge.judge(reading).level == level
