@@ -39,7 +39,7 @@ _NEEDS_MAJORITY = (
 _MAX_SHARES = 3
 """A server gets at least this part of the time that a repeatable request has left.
 
-So further servers do not shorten the time of the first, and a DCS of five bears as much delay as one of three.
+So the first server of five gets as much time as the first of three. The later ones get less.
 """
 
 

@@ -113,22 +113,23 @@ def _choose_peers(view: View) -> AskPeers | None:
 
 
 def _until(has_enough_answers: Callable[[ReadView], bool], view: ReadView, question: AskPeers) -> AskPeers:
-    """Returns the question so that it ends as soon as the condition holds for the view with the answers so far.
-
-    The members with a part in the failover are asked first. So its cost does not grow with the number of other standbys.
-    """
+    """Returns the question so that it ends as soon as the condition holds for the view with the answers so far."""
 
     def are_enough(statuses: tuple[PeerStatus, ...]) -> bool:
         answered_view = replace(view, peers=statuses)
         # If the DCS has lost a promotion, any member may know of a still later one.
         return not outdated_dcs.with_lost_promotion(answered_view).lost_promotion and has_enough_answers(answered_view)
 
+    return replace(question, are_enough=are_enough, first=_members_to_ask_first(view, question))
+
+
+def _members_to_ask_first(view: ReadView, question: AskPeers) -> frozenset[str]:
+    """Returns the members with a part in the failover. If they are enough, the other standbys cost no time."""
     request = view.cluster.failover_request
-    named = (view.recall(Vacancy).former_leader, request and request.candidate)
-    first = frozenset(name for name, _ in question.members if name in named or view.cluster.sync.lists(name))
     if request is not None and not request.candidate:  # the choice among the members needs all answers
-        first = frozenset()
-    return replace(question, are_enough=are_enough, first=first)
+        return frozenset()
+    named = (view.recall(Vacancy).former_leader, request and request.candidate)
+    return frozenset(name for name, _ in question.members if name in named or view.cluster.sync.lists(name))
 
 
 def _must_judge_request(view: ReadView, situation_now: Situation) -> bool:

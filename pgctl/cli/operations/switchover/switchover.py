@@ -241,7 +241,7 @@ def _send(
 ) -> MemberResult | PendingCall:
     """Sends the request to the first agent that can be reached, or else writes it to the DCS."""
     stand_in = _stand_in(cluster, request, statuses)
-    for member in _members_to_ask(cluster, request, statuses):
+    for member in _members_to_ask(cluster, request, statuses, stand_in):
         sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
         knows_only_failover = isinstance(sent, MemberResult) and sent.is_not_implemented
         if operation is operations.SWITCHOVER and knows_only_failover:
@@ -258,7 +258,9 @@ def _send(
     return _write_to_dcs(context, cluster, request)
 
 
-def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> list[Member]:
+def _members_to_ask(
+    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], stand_in: str | None
+) -> list[Member]:
     """Returns the members whose agents can take the request: the leader or a stand-in, the candidate, then the others."""
     recipients = {name for name, status in statuses.items() if status.answered}
     recipients -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
@@ -268,7 +270,7 @@ def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     if request.restored_to:
         recipients = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
 
-    preferred = [cluster.leader_name, _stand_in(cluster, request, statuses), request.candidate]
+    preferred = [cluster.leader_name, stand_in, request.candidate]
     return sorted(
         (member for member in cluster.members if member.name in recipients),
         key=lambda member: (preferred.index(member.name) if member.name in preferred else len(preferred), member.name),
