@@ -108,7 +108,7 @@ def drain_synchronous_standby(agent):
     if standby is None or not view.leads or not view.cluster.synchronous or view.cluster.drains:
         return
     now = datetime.fromtimestamp(view.wall, UTC)
-    report = NO_REPORT._replace(looked_age_s=0.1)  # any report shows that the agent has answered
+    report = NO_REPORT._replace(looked_age_s=0.1, replication=())  # any report shows that the agent has answered
     leader = replace(candidates.own_status(view), role=member_key.role(view), state=member_key.state(view), report=report)
     reading = Reading(view.cluster.scope, now, view.cluster, answers=(leader,))
     if reboot.drain_blockers(reading, standby.name):  # the agent leaves this judgement to the command
