@@ -105,8 +105,9 @@ def detach(view: View) -> Plan:
 
 
 def ask_again(view: ReadView) -> Plan:
-    """Runs the next cycle at once, to ask the members that have not noticed yet that the leader is gone."""
-    names = ", ".join(candidates.unaware_members(view))
+    """Runs the next cycle at once, to ask the members that were not heard, or have not noticed that the leader is gone."""
+    unheard = (peer.name for peer in view.peers or () if peer.is_cut_short)
+    names = ", ".join((*candidates.unaware_members(view), *unheard))
     return replace(reconcile.standby_routine(view), reason=names, wake_in=0.05)
 
 

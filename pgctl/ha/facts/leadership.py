@@ -70,7 +70,8 @@ def _show_positions(view: View) -> str:
     awaited = (peer for peer in view.peers if not peer.is_cut_short)
     others = (f"{peer.name} at {lsns.show(peer.lsn)}" if peer.lsn else f"{peer.name} is unreachable" for peer in awaited)
     own_lsn = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
-    return f"{', '.join(others) or 'there is no other member'}; here {own_lsn}"
+    nobody = "no answer was awaited" if view.peers else "there is no other member"
+    return f"{', '.join(others) or nobody}; here {own_lsn}"
 
 
 def _show_blocker_from(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
@@ -267,7 +268,7 @@ def vote_needed(view: View) -> bool:
 
 
 @fact(
-    "a member has not yet noticed that the leader is gone",
+    "a member may not have noticed yet that the leader is gone",
     "every member that answers has noticed that the leader is gone",
 )
 def members_unaware(view: View) -> bool:

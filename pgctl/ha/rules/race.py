@@ -66,7 +66,7 @@ RACE = (
     # Such a member may still receive WAL, so the position that it has reported does not show who is ahead.
     rule(
         "race.70",
-        "a member has not yet noticed that the leader is gone: ask again",
+        "a member may not have noticed yet that the leader is gone: ask again",
         [server.standby, leadership.members_unaware],
         standby.ask_again,
         waits.for_unaware_members,

@@ -241,7 +241,9 @@ def explain(election: Election, members: Collection[PeerStatus], assume: Assume 
     sentences = []
     for member in ranked(election, members):
         first_blocker = blocker(election, member, assume)
-        if first_blocker is not None:
+        if member.is_cut_short:
+            sentences.append(f"the answer of {member.name} was not awaited")
+        elif first_blocker is not None:
             sentences.append(f"{member.name} {first_blocker.text}")
     return tuple(sentences)
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha import decide, readings
+from pgctl.ha.failover import takeover
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.rules.tables import CORE
@@ -14,6 +15,7 @@ from pgctl.model.members.member import Tags
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from tests.scenarios import reader
 
@@ -106,6 +108,12 @@ def test_all_are_asked_by_a_synchronous_standby_and_by_any_other_after_a_moment(
 def test_no_member_wins_an_automatic_election_unless_all_answers_were_awaited(third, rule):
     view = replace(automatic_election("b", "b", leaderless_for=2), peers=(STOPPED, third))
     assert decide.decide(view, CORE).rule == rule
+
+
+def test_a_member_whose_answer_was_not_awaited_is_not_called_unreachable():
+    view = replace(automatic_election("b", "b", leaderless_for=2), peers=(STOPPED, replace(SILENT, is_cut_short=True)))
+    assert decide.decide(view, CORE).reason == "c"
+    assert takeover.explain_blockers(view, FailoverRequest(candidate="c")).count("the answer of c was not awaited") == 1
 
 
 def test_no_member_comes_first_if_the_request_names_none():
