@@ -137,6 +137,7 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
     is_end_of_all_wal = bool(wal.received_location if is_patroni else reports_end_of_all_wal)
     # After a power cut the DCS may come up late. A server that still recovers must remain worth waiting for in an election.
     dcs_awaited_s = report.dcs_awaited_s if problem is None else None
+    dcs_age_s = _seconds_since(report.dcs_last_seen, date) if report.dcs_age_s is None else report.dcs_age_s
     return PeerStatus(
         name,
         reachable=problem is None,
@@ -157,7 +158,7 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         unready_slots=report.unready_slots,
         hazard=report.hazard,
         probe_failure=report.probe.failure if report.probe else "",
-        dcs_unseen_for=dcs_awaited_s or _seconds_since(report.dcs_last_seen, date),
+        dcs_unseen_for=dcs_awaited_s or dcs_age_s,
         senders=None if report.senders is None else tuple(map(_wal_sender, report.senders)),
         holdups=report.holdups,
         final=is_end_of_all_wal,

@@ -246,7 +246,9 @@ class Reading:
         """Returns the seconds since that member's agent last read the DCS, which are infinite if it never has."""
         if answer.report.dcs_awaited_s is not None:
             return float("inf")
-        # An answer without a date, such as this agent's own, has no `dcs_unseen_for`.
+        if answer.report.dcs_age_s is not None:
+            return answer.report.dcs_age_s
+        # Patroni reports only a time, and an answer without a date has no `dcs_unseen_for`.
         return answer.dcs_unseen_for or self.now.timestamp() - (answer.report.dcs_last_seen or 0)
 
     @property

@@ -144,6 +144,7 @@ def status(
         scheduled_restart=view.host.scheduled_restart,
         pgctl_version=pgctl.__version__,
         looked_age_s=round(max(0.0, now - view.now), 3),
+        dcs_age_s=None if snapshot.cluster_read_at is None else int(now - snapshot.cluster_read_at),
         dcs_awaited_s=round(now - snapshot.agent_started_at, 1) if awaits_dcs else None,
         dcs_unwritable=unwritable_dcs.is_suspected(view) or None,
         rule=snapshot.decision.rule if snapshot.decision else None,

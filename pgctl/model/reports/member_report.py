@@ -105,6 +105,8 @@ class MemberReport(NamedTuple):
     """The release of pgctl that the agent runs."""
     looked_age_s: float | None = None
     """The seconds since the agent last probed its server."""
+    dcs_age_s: int | None = None
+    """The whole seconds since the agent last read the DCS. Unlike `dcs_last_seen`, this holds if the host's clock is set."""
     dcs_awaited_s: float | None = None
     """The seconds since the agent's start, if it has failed to read the DCS ever since."""
     dcs_unwritable: bool | None = None

@@ -122,6 +122,7 @@ def test_status_of_a_primary() -> None:
         "pgctl": {
             "version": pgctl.__version__,
             "looked_age_s": 0.0,
+            "dcs_age_s": 0,
             "rule": "follow.90",
             "can_rewind": False,
             "unmanaged_slots": [],

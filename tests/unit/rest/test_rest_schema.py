@@ -151,6 +151,12 @@ def test_what_the_election_needs_of_a_member_is_read_from_its_status() -> None:
     assert schema.read_status("a", text, "yesterday").dcs_unseen_for == 0
 
 
+@pytest.mark.parametrize("age", [0, 7])
+def test_a_clock_that_was_set_does_not_age_the_last_reading_of_the_dcs(age):
+    text = json.dumps({"dcs_last_seen": 1_700_000_000, "pgctl": {"dcs_age_s": age}})
+    assert schema.read_status("a", text, "Tue, 14 Nov 2023 23:14:00 GMT").dcs_unseen_for == age
+
+
 @pytest.mark.parametrize(("state", "wal", "seconds"), [("running", {"received_location": 9}, 40), ("starting", None, 0)])
 def test_a_new_agent_counts_as_partitioned_only_once_its_server_runs(state, wal, seconds):
     text = json.dumps({"state": state, "role": "replica", "xlog": wal, "dcs_last_seen": 0, "pgctl": {"dcs_awaited_s": 40}})
