@@ -119,6 +119,9 @@ def _further_drain_blockers(reading: Reading, cluster: Cluster, name: str) -> It
         yield "a major upgrade is not finished"
     if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
         yield f"a {conflict}"
+    leader = cluster.leader_name or ""
+    if cluster.sync.is_standby(name) and sync_eligibility.leaves_commits_waiting(cluster, leader, without=name):
+        yield "it would stay the synchronous standby, because synchronous_mode_strict has no other"
     others_drained = sorted(cluster.drains.keys() - {name})
     is_new_drain = name not in cluster.drains
     if is_new_drain and cluster.leader_name in others_drained:

@@ -105,3 +105,13 @@ def test_a_member_of_the_clusters_own_etcd_that_lags_is_reported_and_not_counted
     reading = read(healthy(), etcd_members=tuple(EtcdStatus(name, "", lags=name == "c") for name in "abc"))
     assert [finding.problem for finding in judge.judge(reading).needs_person] == ["etcd on c is slow or lost"]
     assert reboot.blockers(reading, "b") and not reboot.blockers(reading, "c")
+
+
+def test_the_only_standby_of_strict_mode_cannot_be_drained_even_without_its_stream():
+    def without_stream(*names):
+        cluster = site.cluster(*names, leader="a", settings=STRICT, sync=SyncState("a", ("b",)))
+        return read(site.changed(cluster, "b", replication_state=None))
+
+    assert not reboot.blockers(without_stream("a", "b"), "b")
+    assert "would stay the synchronous standby" in reboot.drain_blockers(without_stream("a", "b"), "b")[0]
+    assert not reboot.drain_blockers(without_stream("a", "b", "c"), "b")
