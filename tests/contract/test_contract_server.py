@@ -208,7 +208,7 @@ def test_a_standby_finds_out_whether_its_former_primary_can_commit(pair: tuple[M
     alpha.sql("CREATE TABLE public.t AS SELECT 1 AS n")
     assert beta.caught_up(alpha)
     alpha.server.stop(StopMode.IMMEDIATE, deadline=soon())
-    assert state_of_alpha() is None
+    assert state_of_alpha() is PredecessorState.REFUSING
 
     alpha.server.start(alpha.primary_conf(), deadline=soon())
     alpha.sql("INSERT INTO public.t VALUES (2)")

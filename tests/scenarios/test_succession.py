@@ -8,6 +8,7 @@ from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide
 from pgctl.ha.failover import succession
 from pgctl.ha.remembered.vacancy import Vacancy
+from pgctl.ha.replication import upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.types.effects import HoldLease
@@ -117,6 +118,39 @@ def test_a_stream_through_a_firewall_that_rejects_counts_only_while_wal_arrives(
     assert succession.objection(replace(streaming_from_former_leader("silent", wal_arrives=True), predecessor=None))
 
 
+@pytest.mark.parametrize("state", [PredecessorState.REFUSING, PredecessorState.SILENT, None])
+@pytest.mark.parametrize("order", ["", "; request candidate b"])
+def test_an_operator_overrules_a_primary_that_was_just_seen_only_once_its_host_refuses(order, state):
+    view = view_of(f"member a primary; server standby; memory former a unfenced; peer a unreachable unserved{order}")
+    seen = view.recall(Vacancy)._replace(seen_running_at=view.now - 1)
+    view = succession.with_answers(replace(view, memory=view.memory.put(seen), predecessor=state))
+    assert succession.is_seen_running(view) is (state is not PredecessorState.REFUSING)
+    assert (succession.objection(view) is None) is (bool(order) and state is PredecessorState.REFUSING)
+
+
+def test_a_refused_connection_does_not_count_beside_a_stream():
+    assert succession.is_seen_running(streaming_from_former_leader("refusing", wal_arrives=True))
+
+
+@pytest.mark.parametrize("wal_arrives", [False, True])
+def test_wal_from_any_upstream_shows_that_a_primary_without_new_sessions_commits(wal_arrives):
+    view = view_of(
+        "member a primary; member c; server standby streaming; memory former a unfenced; peer a unreachable; "
+        "request candidate b; predecessor undisclosed"
+    )
+    progress = view.recall(Progress)._replace(wal_grew_at=view.now if wal_arrives else None)
+    view = replace(view, memory=view.memory.put(progress, LastUpstream(Upstream("c", "c", 5432))))
+    assert (succession.objection(succession.with_answers(view)) is not None) is wal_arrives
+
+
 def test_a_new_agent_that_finds_no_last_leader_in_the_dcs_asks_its_upstream():
     assert succession.question(view_of("server standby streaming; nopeers")).server is None
     assert succession.question(view_of("server standby; nopeers")) is None
+
+
+@pytest.mark.parametrize(("leader", "timeline"), [("; leader a", 2), ("", 0)])
+def test_history_files_of_a_running_standby_stay_while_there_is_no_leader(leader, timeline):
+    """The reading may be older than a promotion that the standby has followed, and then its timeline only seems foreign."""
+    view = view_of(f"cluster timeline 2; member a primary timeline 2; server standby timeline 3; nopeers{leader}")
+    excluded = replace(view, host=view.host.with_recovery_tags("a foreign timeline"))
+    assert upstreams.standby_conf(excluded).archive_timeline == timeline

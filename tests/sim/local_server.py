@@ -268,9 +268,11 @@ class LocalServer:
         if other.still or not self.world.host_runs(other.name) or not self.world.linked(self.node.name, other.name):
             sleep(budget)
             state = PredecessorState.SILENT
-        elif other.running and other.phase not in UP:
+        elif not other.running:
+            state = PredecessorState.REFUSING
+        elif other.phase not in UP:
             return PredecessorState.UNDISCLOSED
-        elif other.running and identifier in ("", other.identifier):
+        elif identifier in ("", other.identifier):
             return PredecessorState.STANDBY if other.standby else PredecessorState.PRIMARY
         return PredecessorState.SHUT_DOWN if wal_end is not None and self.ends_with_shutdown(wal_end) else state
 

@@ -179,7 +179,7 @@ def status(
         may_lead_in_s=round(failsafe.wait_after_boot(view, snapshot.promise, now), 3),
         current_lsn=has_current_lsn if detailed else vote.is_cast_while_attached(view, has_current_lsn=has_current_lsn),
         data_unverified=(server.phase is Phase.STANDBY and own_status.data_unverified) or None,
-        sees_former_primary=(succession.last_sight_left(view) > 0 and not view.settings.synchronous) or None,
+        sees_former_primary=(succession.is_seen_running(view) and not view.settings.synchronous) or None,
         remembered_voters=(emptied_dcs.remembered_voters(view) if was_read(view) else ()) or None,
         confirmed_wal=confirmed_wal if confirmed_wal.positions and not view.leads else None,
     )

@@ -8,8 +8,10 @@
 3. Its fence is due. That needs the end of its lease and of the promises to it (`failsafe`), and a fence that was armed.
 4. An operator overrules: by a failover to this member, or by a promotion by hand. That shortens no lease.
 
-A primary that is seen to run is evidence against 3 and 4, and is awaited without a limit. If the fence was disarmed by a
-pause and nothing is seen, that is mere doubt, and ends at the deadline that all doubts share (`vacancy.doubt_left`).
+A primary that is seen to run is evidence against 3 and 4, and is awaited without a limit. It may miss a question, so it
+counts as running for a TTL after it was last seen. But once its host refuses connections, as after an immediate shutdown,
+an operator may overrule. If the fence was disarmed by a pause and nothing is seen, that is mere doubt, and ends at the
+deadline that all doubts share (`vacancy.doubt_left`).
 
 The premises, which `docs/reference/data-safety.md` names for operators, and `tests/mutants/failsafe.pml` assumes:
 
@@ -91,7 +93,10 @@ def objection(view: ReadView) -> Objection | None:
     # The fence would have ended a server that opens no session, or still streams, unless that is a standby.
     is_slow = view.predecessor is PredecessorState.SILENT and _streams_without_agent(view, name)
     lacks_fence = remembered.was_paused_primary or view.predecessor is PredecessorState.UNDISCLOSED or is_slow
-    seconds = max(vacancy.doubt_left(view) if lacks_fence and not _is_overruled(view) else 0.0, last_sight_left(view))
+    if _is_overruled(view):
+        seconds = last_sight_left(view) if is_seen_running(view) else 0.0
+    else:
+        seconds = max(vacancy.doubt_left(view) if lacks_fence else 0.0, last_sight_left(view))
     text = f"the primary of {name} may still run without a fence"
     return Objection(text, seconds, is_mere_doubt=True) if seconds > 0 else None
 
@@ -100,6 +105,11 @@ def last_sight_left(view: View) -> float:
     """Returns the seconds for which a primary that was seen to run still counts as running. It may miss a question."""
     seen_at = view.recall(Vacancy).seen_running_at
     return 0.0 if seen_at is None else max(0.0, view.settings.ttl - view.since(seen_at))
+
+
+def is_seen_running(view: View) -> bool:
+    """Returns whether the predecessor has lately run as a primary, and has at most been silent since."""
+    return last_sight_left(view) > 0 and not view.recall(Vacancy).is_refusing
 
 
 def with_answers(view: View) -> View:
@@ -111,7 +121,11 @@ def with_answers(view: View) -> View:
     if answer is not None and answer.has_probed and answer.report.pause:
         may_run = answer.primary if answer.reachable else answer.state not in DOWN_STATES
         remembered = remembered._replace(was_paused_primary=may_run)
-    sends_wal = _streams_without_agent(view, name) and view.recall(Progress).wal_grew_at == view.now
+    is_refusing = view.predecessor is PredecessorState.REFUSING and not _streams_from(view, name)
+    remembered = remembered._replace(is_refusing=is_refusing)
+    # In a smart shutdown a server opens no session, and its old ones commit. Their WAL also arrives through a cascade.
+    may_send = _streams_without_agent(view, name) or view.predecessor is PredecessorState.UNDISCLOSED
+    sends_wal = may_send and view.recall(Progress).wal_grew_at == view.now
     answers_in_pause = remembered.was_paused_primary and name in _primaries_with_agent(view)
     if view.predecessor is PredecessorState.PRIMARY or answers_in_pause or (sends_wal and not _is_retired(view, name)):
         remembered = remembered._replace(seen_running_at=view.now, awaiting_since=view.now)
@@ -201,9 +215,12 @@ def _is_retired(view: ReadView, name: str) -> bool:
 
 def _streams_without_agent(view: ReadView, name: str) -> bool:
     answer = view.peer(name)
+    return _streams_from(view, name) and answer is not None and answer.unserved
+
+
+def _streams_from(view: ReadView, name: str) -> bool:
     upstream = upstreams.observe(view).upstream
-    is_upstream = upstream is not None and upstream.name == name and view.server.replication_state == "streaming"
-    return is_upstream and answer is not None and answer.unserved
+    return upstream is not None and upstream.name == name and view.server.replication_state == "streaming"
 
 
 def _primaries_with_agent(view: ReadView) -> list[str]:

@@ -36,6 +36,8 @@ class Vacancy(NamedTuple):
     """When the key of the last leader was last seen, it showed a primary in a pause, which ran or was starting."""
     seen_running_at: Instant | None = None
     """The last leader's primary was last seen to run without its fence at this time."""
+    is_refusing: bool = False
+    """Its host has refused the last connection to its server, and no stream from there is left."""
     has_acquired: bool = False
     """This member has acquired the leader lock since, but has yet to read that."""
 

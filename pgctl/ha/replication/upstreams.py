@@ -144,7 +144,9 @@ def conf_for_clone(view: View) -> ServerConfig:
     cluster_timelines = known_timelines(view)
     conf = _base_conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
     # A standby that follows only the archive is told the cluster's timeline, as the archive may lack history files.
-    archive_timeline = cluster_timelines.history.timeline if cluster_timelines and view.host.tags.nostream else 0
+    # That waits for a leader. Without one the tag may be forced, by a reading that is older than the standby's timeline.
+    is_told = view.host.tags.nostream and view.last_read is not None and view.last_read.leader is not None
+    archive_timeline = cluster_timelines.history.timeline if cluster_timelines and is_told else 0
     conf = replace(conf, timelines=cluster_timelines, archive_timeline=archive_timeline)
     # The leader in an old reading of the DCS may have been deposed, so no slot is copied from it.
     leader = leader_upstream(view) if was_read(view) else None

@@ -32,6 +32,7 @@ class PredecessorState(StrEnum):
     STANDBY = "standby"
     UNDISCLOSED = "undisclosed"  # it runs, and opens no session that would tell
     SILENT = "silent"  # the connection is not refused, and gets no answer in time
+    REFUSING = "refusing"  # its host refuses the connection: the server is down, or a firewall rejects
     SHUT_DOWN = "shut-down"  # it does not answer, and the WAL here ends with a shutdown checkpoint
 
 

@@ -1,5 +1,8 @@
 """Finds out whether the last leader's server can still commit, without its agent."""
 
+import errno
+import os
+
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import PredecessorState
 from pgctl.model.wal.lsns import Lsn
@@ -28,6 +31,8 @@ def read(
     except ServerError as error:
         if has_shut_down:
             return PredecessorState.SHUT_DOWN
+        if os.strerror(errno.ECONNREFUSED) in error.detail:  # libpq passes on only this text
+            return PredecessorState.REFUSING
         return PredecessorState.SILENT if isinstance(error, NoAnswer) else None
 
 
