@@ -29,6 +29,7 @@ from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server import saved_slots
 from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.stored import membership
 
 
 class KnownSlots(NamedTuple):
@@ -170,6 +171,15 @@ def _describe(view: ReadView, name: str) -> str:
         )
     remedy = f"{drop} to drop its placeholder, then resynchronize the consumer with a new slot"
     if name in saved_copies(view):
-        ways_back = "the former primary returns with no more WAL than this one got, or allow_gaps names the slot"
+        ways_back = "allow_gaps names the slot before the leader changes"
+        if not _have_all_members_followed(view):
+            ways_back = f"the former primary returns with no more WAL than this one got, or {ways_back}"
         return f"logical slot {name} is lost, unless {ways_back}; otherwise {remedy}"
     return f"logical slot {name} is lost, as its consumer could not continue here without a gap; {remedy}"
+
+
+def _have_all_members_followed(view: ReadView) -> bool:
+    """Returns whether every member is on this primary's timeline, so that the former primary has nothing more to report."""
+    others = (member for member in view.cluster.members if member.name != view.me)
+    is_any_missing = bool(membership.silent_members(view.cluster))
+    return not is_any_missing and all(member.timeline == view.server.timeline for member in others)

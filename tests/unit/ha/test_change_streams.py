@@ -290,6 +290,13 @@ def test_a_saved_slot_continues_if_the_former_primary_ended_at_the_fork_or_gaps_
     assert member_key.status(view).consumers.logical == ()
 
 
+@pytest.mark.parametrize(("timeline_of_b", "may_return"), [(None, True), (1, True), (2, False)])
+def test_nobody_is_told_to_wait_for_a_former_primary_that_has_returned(timeline_of_b, may_return):
+    view = in_cluster(member_a(Phase.PRIMARY, "a", slots=SLOTS), members=(Member("a"), Member("b", timeline=timeline_of_b)))
+    (problem,) = lost_slots.problems(cycle(view, PLACEHOLDER, SAVED, timeline=2))
+    assert ("the former primary returns" in problem) is may_return and "before the leader changes" in problem
+
+
 def test_a_saved_slot_goes_with_the_loss_or_before_the_disk_fills():
     lost = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), PLACEHOLDER, SAVED)
     assert created(cycle(lost, SAVED)) == ["feed"]
