@@ -37,6 +37,7 @@ _FIXES: Mapping[Reason, str] = {
     Reason.NOT_STREAMING: _CATCH_UP,
     Reason.SLOT_NOT_READY: "list the slots in `slots`, and let their consumers catch up. If they may be lost, run "
     "`{switchover} --allow-slot-loss`",
+    Reason.SLOT_NOT_COPIED: "list the slots in `slots`. If they may be lost, run `{switchover} --allow-slot-loss`",
     Reason.HAZARD: "fix what `{doctor}` reports of {name}. If clients can bear it, run `{switchover} --allow-hazard`",
     Reason.NO_STANDBY: "{name} {text}: add a standby, or change synchronous_cross_site with `{edit_config}`",
 }

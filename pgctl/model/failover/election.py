@@ -89,6 +89,7 @@ class Reason(Enum):
     TIMELINE = auto()
     NOT_STREAMING = auto()
     SLOT_NOT_READY = auto()
+    SLOT_NOT_COPIED = auto()  # no setting names the slot, so waiting does not help
     HAZARD = auto()
     NO_STANDBY = auto()  # as the primary it would have no synchronous standby, which strict mode needs
 
@@ -474,6 +475,10 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
     if member.hazard and not request.allow_hazard:
         hazard = hazards.of_promotion(election.cluster, member, election.leader)
         yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
+    uncopied = uncopied_slots(election.cluster, member.unready_slots or ())
+    if uncopied and not request.allow_slot_loss:
+        ways_out = "list them in `slots`, or use `pgctl switchover --allow-slot-loss`"
+        yield Blocker(Reason.SLOT_NOT_COPIED, f"lacks slots that no setting names ({', '.join(uncopied)}): {ways_out}")
     if member.unready_slots and not request.allow_slot_loss:
         names = ", ".join(member.unready_slots)
         text = (
@@ -482,6 +487,13 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
         yield Blocker(Reason.SLOT_NOT_READY, text)
     if why_no_standby := sync_eligibility.why_sites_leave_no_standby(election.cluster, member.name):
         yield Blocker(Reason.NO_STANDBY, why_no_standby)
+
+
+def uncopied_slots(cluster: Cluster, unready_slots: Collection[str]) -> list[str]:
+    """Returns those of a standby's unready slots that no agent copies to it, because no setting names them."""
+    consumers = cluster.status.consumers
+    unknown = {*consumers.logical, *consumers.physical}.difference(cluster.settings.slots)
+    return sorted(unknown.intersection(unready_slots))
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:

@@ -204,7 +204,7 @@ def _way_to_promote(trial_election: Election, member: PeerStatus) -> str | None:
     cluster = trial_election.cluster
     name = member.name
     blocker = election.blocker(trial_election, member)
-    if blocker is None or blocker.reason in (Reason.HAZARD, Reason.SLOT_NOT_READY):
+    if blocker is None or blocker.reason in (Reason.HAZARD, Reason.SLOT_NOT_READY, Reason.SLOT_NOT_COPIED):
         return None
     if blocker.reason is Reason.NOFAILOVER:
         return f"If {name} is to take over, first {ways_out.allow_promotion(cluster, name)}"

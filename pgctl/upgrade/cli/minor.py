@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.model.failover import sync_eligibility
+from pgctl.model.failover import election, sync_eligibility
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice, forecast
 from pgctl.model.overview.announcement import Announcement, Cost
@@ -144,6 +144,9 @@ def _no_candidate_blocker(
         if installed.unreported:  # a restart might not reach them either
             return ("no standby may take over",)
         return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
+    uncopied = [election.uncopied_slots(cluster, member.unready_slots) for member in candidates]
+    if needs_switchover and uncopied and all(uncopied):
+        return (f"the switchover would lose slots that no setting names ({', '.join(uncopied[0])}): list them in `slots`",)
     return ()
 
 

@@ -11,7 +11,7 @@ from pgctl.model.members.member import Member, State, Tags
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.settings_table import Settings, SyncMode
-from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.cluster import Cluster, Consumers, Leader, Revision, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History, HistoryLine
@@ -150,6 +150,15 @@ def test_a_logical_slot_that_is_not_ready_blocks_only_a_leader_that_could_stay()
     unready, held = member(unready_slots=("feed",)), ELECTIONS["switchover"]
     assert [reason(each, unready) for each in ELECTIONS.values()] == [None, Reason.SLOT_NOT_READY, None, None]
     assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), unready) is None
+
+
+@pytest.mark.parametrize(("declared", "expected"), [({}, Reason.SLOT_NOT_COPIED), ({"feed": {}}, None)])
+def test_no_switchover_waits_for_a_slot_that_no_setting_names(declared, expected):
+    cluster = LED._replace(status=Status(END, consumers=Consumers(logical=("feed",))), settings=Settings(slots=declared))
+    held = ELECTIONS["switchover"]._replace(cluster=cluster)
+    found = election.blocker(held, member(unready_slots=("feed",)), election.Assume.CATCHES_UP)
+    assert (found and found.reason) is expected
+    assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), member(unready_slots=("feed",))) is None
 
 
 def test_logical_slots_count_after_wal_and_before_priority():

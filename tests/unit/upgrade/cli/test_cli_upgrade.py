@@ -593,3 +593,13 @@ def test_a_minor_upgrade_does_not_begin_if_no_standby_may_take_over(prod: FakeCl
     assert (refused.exit_code, restarts(prod)) == (1, []) and "no standby may take over" in refused.stderr
     prod.put("status", {"optime": 1, "retain_slots": ["a", "b", "c", "d"]})
     assert "no standby that is up may take over" in prod.run("upgrade", "--force").stderr
+
+
+def test_a_minor_upgrade_does_not_begin_if_its_switchover_would_lose_a_slot(prod: FakeCluster) -> None:
+    installed(prod, "a", "b", "c")
+    prod.put("status", {**prod.get("status"), "consumers": {"primary": "a", "timeline": 1, "logical": ["feed"]}})
+    for name in "bc":
+        prod.member(name, pgctl={"unready_slots": ["feed"]})
+    assert prod.run("upgrade", "--check").exit_code == 1
+    refused = prod.run("upgrade", "--force")
+    assert (refused.exit_code, restarts(prod)) == (1, []) and "slots that no setting names (feed)" in refused.stderr
