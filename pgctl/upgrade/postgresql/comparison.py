@@ -6,6 +6,7 @@ The handover uses it, and so does the subscriber's agent (`difference_watch`).
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import cycle
 from typing import NamedTuple
 
 from pgctl.model.server import agent_files
@@ -26,6 +27,10 @@ _SMALL_TABLE_BYTES = 1024**2
 """A table up to this size takes milliseconds to read."""
 _POLL_INTERVAL = Seconds(0.002)
 _RETRY_INTERVAL = Seconds(2.0)
+_SHORT_HOLD = 0.5
+"""Seconds that a table's writers wait at most for its open transactions, and then for the subscriber."""
+_HOLDS_FOR_HANDOVER = (_SHORT_HOLD, _SHORT_HOLD, 2.5, *[_SHORT_HOLD] * 27)
+"""The same for each attempt in turn. Overlapping transactions, as of a job queue, get a longer hold once a minute."""
 
 
 class Unverified(NamedTuple):
@@ -93,7 +98,7 @@ class Comparison:
             started_at = self.clock.now()
             if relation.is_view:
                 self._compare_at_rest(database, relation, deadline())
-            if relation.is_view or self.compare_table(database, relation, deadline()):
+            if relation.is_view or self.compare_table(database, relation, deadline(), meter):
                 self._equal_at[database, relation.name] = stamp
             if relation.is_view or relation.bytes > _SMALL_TABLE_BYTES:
                 seconds[f"{relation.name} of {database}"] = self.clock.now() - started_at
@@ -106,15 +111,19 @@ class Comparison:
             self._compare_at_rest(database, relation, until)
             self._equal_at[database, relation.name] = stamp
 
-    def compare_table(self, database: str, table: Relation, until: Instant) -> bool:
-        """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError."""
+    def compare_table(self, database: str, table: Relation, until: Instant, meter: Meter | None = None) -> bool:
+        """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError.
+
+        A `meter` is given if the handover waits for the result. It is told why that takes long.
+        """
         is_small = table.bytes <= _SMALL_TABLE_BYTES
         if is_small and self._has_same_digest(database, table, until):
             return True
         catch_up = partial(self._catch_up, database, until)
+        holds = cycle(_HOLDS_FOR_HANDOVER if meter else (_SHORT_HOLD,))
         while True:
             is_equal = rows.compare_at_matching_points(
-                self.serving[database], self.following[database], table, catch_up, until
+                self.serving[database], self.following[database], table, catch_up, next(holds), until
             )
             if is_equal is False:
                 raise _rows_differ(database, table)
@@ -123,6 +132,8 @@ class Comparison:
             if self.clock.now() + _RETRY_INTERVAL > until:
                 detail = "long transactions write to it all the time"
                 raise ServerError(f"{table.name} of {database} could not be compared", detail=detail, hint="End them.")
+            if meter:
+                meter.note_wait(f"waiting until no long transaction writes to {table.name} of {database}")
             self.clock.sleep(_RETRY_INTERVAL)
 
     def _compare_at_rest(self, database: str, relation: Relation, until: Instant) -> None:

@@ -38,6 +38,10 @@ class Meter:
         self._progress = self._progress._replace(tables=self._progress.tables + 1)
         self.set_bytes_done(self._progress.bytes + size)
 
+    def note_wait(self, reason: str) -> None:
+        """Reports why the phase does not advance. The next report of progress replaces that."""
+        self.report(self._progress._replace(phase=f"{self._progress.phase} ({reason})", seconds_left=0))
+
     def read_basebackup_line(self, line: str) -> None:
         """Notes the progress that a line of pg_basebackup's output shows."""
         if match := _BASEBACKUP_PROGRESS.match(line):

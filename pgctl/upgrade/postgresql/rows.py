@@ -21,8 +21,6 @@ from pgctl.primitives.units import Instant
 from pgctl.upgrade.objects import HAS_KEY, IS_USER_RELATION, QUALIFIED_NAME
 from pgctl.upgrade.postgresql.publisher import PUBLICATION
 
-_HOLD_WRITERS_FOR = 0.5
-"""Seconds that a table's writers wait at most for its open transactions, and then for the subscriber."""
 _LOCK_NOT_AVAILABLE = ("55P03", "40P01")
 _ROWS_PER_FETCH = 1000
 
@@ -66,11 +64,10 @@ A rename writes the table's row in pg_type. Its row in pg_class does not count, 
 Only a materialized view's does, because every REFRESH writes it.
 A known weakness: before version 15 the statistics may lack the last half second.
 """
-_HAS_LONG_WRITER = f"""SELECT EXISTS (SELECT FROM pg_locks l LEFT JOIN pg_stat_activity a USING (pid)
+_HAS_LONG_WRITER = """SELECT EXISTS (SELECT FROM pg_locks l LEFT JOIN pg_stat_activity a USING (pid)
 WHERE l.relation = %s::regclass AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
-  AND l.mode = 'RowExclusiveLock' AND (l.pid IS NULL OR a.xact_start < now() - interval '{_HOLD_WRITERS_FOR} s'))"""
-_HOLD_SETTINGS = f"""SET LOCAL lock_timeout = '{_HOLD_WRITERS_FOR}s'; SET LOCAL deadlock_timeout = '20ms';
-SET LOCAL idle_in_transaction_session_timeout = '10s'"""
+  AND l.mode = 'RowExclusiveLock' AND (l.pid IS NULL OR a.xact_start < now() - %s * interval '1 s'))"""
+_HOLD_SETTINGS = "SET LOCAL deadlock_timeout = '20ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'"
 """Autovacuum gives up its lock after deadlock_timeout. The last setting frees the writers if the agent hangs."""
 _AS_TEXT = "SET LOCAL extra_float_digits = 3; SET LOCAL timezone = 'UTC'; SET LOCAL bytea_output = hex"
 """With these settings a value has all its digits, and reads the same on both servers."""
@@ -116,20 +113,26 @@ def digest(conn: Connection, relation: Relation, until: Instant) -> tuple[object
 
 
 def compare_at_matching_points(
-    serving: Connection, following: Connection, table: Relation, catch_up: Callable[[float | None], bool], until: Instant
+    serving: Connection,
+    following: Connection,
+    table: Relation,
+    catch_up: Callable[[float | None], bool],
+    hold_for: float,
+    until: Instant,
 ) -> bool | None:
     """Returns whether both servers have the same rows; None if writes may explain a difference. Raises ServerError.
 
-    The table's writers wait while both sessions take a snapshot, but not while the rows are read. `catch_up` waits for at
-    most so many seconds until the subscriber has all that is committed by then, and returns whether it has.
+    The table's writers wait while both sessions take a snapshot, but not while the rows are read: at most `hold_for`
+    seconds for its open transactions, and as long again for the subscriber. `catch_up` waits for at most so many seconds
+    until the subscriber has all that is committed by then, and returns whether it has.
     """
     catch_up(None)
-    has_long_writer = serving.row(_HAS_LONG_WRITER, [table.name], until)[0]  # all others would queue behind it in vain
+    has_long_writer = serving.row(_HAS_LONG_WRITER, [table.name, hold_for], until)[0]  # others would queue behind it in vain
     with _transaction(serving, until), _transaction(following, until):
         # TRUNCATE would empty the table for an older snapshot too, so each session locks it before its first query.
         keep_table = f"LOCK ONLY {table.name} IN ACCESS SHARE MODE"
         serving.rows(f"{keep_table}; SAVEPOINT unlocked", None, until)
-        is_matching = not has_long_writer and _hold_writers(serving, table, until) and catch_up(_HOLD_WRITERS_FOR)
+        is_matching = not has_long_writer and _hold_writers(serving, table, hold_for, until) and catch_up(hold_for)
         if is_matching:
             following.rows(f"{keep_table}; SELECT", None, until)
         serving.rows("ROLLBACK TO unlocked; SELECT", None, until)
@@ -164,10 +167,11 @@ def _is_populated(conn: Connection, view: Relation, until: Instant) -> bool:
     return bool(conn.row("SELECT relispopulated FROM pg_class WHERE oid = %s::regclass", [view.name], until)[0])
 
 
-def _hold_writers(conn: Connection, table: Relation, until: Instant) -> bool:
+def _hold_writers(conn: Connection, table: Relation, seconds: float, until: Instant) -> bool:
     """Locks the table against writes and takes the transaction's snapshot. Returns False if a writer keeps it too long."""
     try:
-        conn.rows(f"{_HOLD_SETTINGS}; LOCK ONLY {table.name} IN SHARE MODE; SELECT", None, until)
+        settings = f"SET LOCAL lock_timeout = '{seconds}s'; {_HOLD_SETTINGS}"
+        conn.rows(f"{settings}; LOCK ONLY {table.name} IN SHARE MODE; SELECT", None, until)
     except QueryFailed as error:
         if error.sqlstate not in _LOCK_NOT_AVAILABLE:
             raise
