@@ -130,7 +130,11 @@ def check(
             # No later transaction is archived, but the last one ended exactly at the target, so nothing is missing.
             break
         elif is_consistent and has_last_segment and _was_switched(_segment_path(fetcher, wal, first_on_disk)):
-            log.warning("no transaction after the recovery target is archived  last=%s", search.last_time or "in the backup")
+            log.warning(
+                "no transaction after the recovery target is archived, so any between the last one and the target are "
+                "lost  last=%s",
+                search.last_time or "in the backup",
+            )
             break
         else:
             raise _target_unreachable(problem, search, consistent=is_consistent)
