@@ -25,7 +25,7 @@ _PROBLEMS = {
     Subject.OPTIONAL_TASK: 'the optional task "{work}" keeps failing on {member}',
     Subject.FILES: "the {work} of {member} could not start again with its present files",
     Subject.PARAMETER: "ALTER SYSTEM SET {work} has no effect on {member}",
-    Subject.SUBSCRIPTION: "the subscription {work} keeps failing on {member}",
+    Subject.SUBSCRIPTION: "the subscription {work} does not work on {member}",
 }
 
 
