@@ -15,15 +15,15 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.member_operations import MemberResult
-from pgctl.cli.session import Login
-from pgctl.model.features.upgrade import Step
+from pgctl.cli.session import Login, SqlError
+from pgctl.model.features.upgrade import IN_PLACE, Step
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
 from pgctl.rest import schema
 from pgctl.upgrade import operations
-from pgctl.upgrade.cli import checks, databases, etcd, major_plan, major_run, minor_run, proxies, read
+from pgctl.upgrade.cli import checks, databases, etcd, major_plan, major_run, minor_run, post_upgrade, proxies, read
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.minor_plan import MinorUpgrade
 from pgctl.upgrade.cli.reading import Reading
@@ -106,7 +106,10 @@ def upgrade(
     if finish:
         return _finish(context, scope, login, dry_run=read_only, force=force)
     if not check and (why_needless := _why_needless(context, current, to=to, back=back)):
-        context.print_message(f"Nothing to do: {why_needless}.")
+        if to is not None and _has_indexes_to_rebuild(context, current, to, login):
+            _complete_upgrade(context, current, login, dry_run=dry_run)
+        else:
+            context.print_message(f"Nothing to do: {why_needless}.")
         return None
     if to is not None and check:
         major_plan.require_no_pending_rollback(current, to)
@@ -133,6 +136,27 @@ def _why_needless(context: CommandContext, cluster: Cluster, *, to: int | None, 
         return f"{cluster.scope} was rolled back to PostgreSQL {plan.to} already" if is_rolled_back else None
     (status,) = member_operations.ask_status(context, [cluster.leader_member])
     return f"{cluster.scope} runs PostgreSQL {to} already" if status.version // 10000 == to else None
+
+
+def _has_indexes_to_rebuild(context: CommandContext, cluster: Cluster, to: int, login: Login) -> bool:
+    """Returns whether the command that upgraded the cluster in place was ended before it had rebuilt all indexes."""
+    plan = cluster.upgrade
+    if (plan.to, plan.method, plan.step) != (to, IN_PLACE, Step.DONE):
+        return False
+    try:
+        return post_upgrade.has_invalid_indexes(context, cluster, login, to)
+    except SqlError as error:
+        context.warn(f"it is not known whether the upgrade has left invalid indexes: {error}")
+        return False
+
+
+def _complete_upgrade(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool) -> None:
+    """Takes the steps that follow an upgrade in place. The first run had the consent to them."""
+    will = "would be" if dry_run else "are now"
+    context.print_message(f"{cluster.scope} runs PostgreSQL {cluster.upgrade.to}. Its invalid indexes {will} rebuilt.")
+    if not dry_run:
+        for line in post_upgrade.run(context, cluster, login, context.warn):
+            context.print_message(line)
 
 
 def _require_one_action(*are_given: bool) -> None:

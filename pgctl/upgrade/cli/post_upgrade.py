@@ -71,6 +71,18 @@ def run(
         warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
+def has_invalid_indexes(context: CommandContext, cluster: Cluster, login: Login, major: int) -> bool:
+    """Returns whether an upgrade in place has left indexes that are yet to be rebuilt. Raises SqlError."""
+    connect = read.leader_connector(cluster, login)
+    with connect("postgres") as session:
+        databases = [str(row[0]) for row in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
+    for database in databases:
+        with connect(database) as session:
+            if session.run(changed_functions.invalidated_query(major), context.budget(_QUERY_TIMEOUT)).rows:
+                return True
+    return False
+
+
 def _analyze_in_stages(
     context: CommandContext, connect: Callable[[str], Session], databases: list[str], major: int
 ) -> Iterator[str]:

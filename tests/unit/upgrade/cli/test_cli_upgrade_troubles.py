@@ -349,6 +349,26 @@ def test_the_command_warns_of_wal_that_the_former_primary_has_not_archived(prod)
     assert done.exit_code == 0 and "warning: a: 3 WAL segments not archived" in done.stderr, done.output
 
 
+def test_a_repeated_upgrade_in_place_rebuilds_the_indexes_that_the_first_run_has_left(prod):
+    invalid = [("public.names", True)]
+    statements = []
+
+    def run_change(_outbox, sql, _timeout):
+        statements.append(sql)
+        invalid.clear()
+
+    session = read.leader_connector()("shop").__enter__()
+    session.run.side_effect = lambda sql, _: QueryResult(
+        ("",), tuple(invalid) if "indisvalid" in sql else ((16,),), "SELECT"
+    )
+    session.run_change = run_change
+    given(UpgradePlan(16, step=Step.DONE, leader="a", former=15))(prod)
+    assert "would be rebuilt" in prod.run("upgrade", "--to", "16", "--in-place", "--dry-run").stdout and not statements
+    first, second = (prod.run("upgrade", "--to", "16", "--in-place", "--force") for _ in range(2))
+    assert first.exit_code == 0 and statements[0] == "REINDEX INDEX CONCURRENTLY public.names", first.output
+    assert "Nothing to do" not in first.stdout and "Nothing to do" in second.stdout
+
+
 def test_a_second_rollback_is_already_so(prod):
     given(KEPT)(prod)
     runs = [run_command(prod, "upgrade --back") for _ in range(2)]
