@@ -143,6 +143,24 @@ def test_wal_from_any_upstream_shows_that_a_primary_without_new_sessions_commits
     assert (succession.objection(succession.with_answers(view)) is not None) is wal_arrives
 
 
+def with_growing_wal(text):
+    view = view_of(f"member a primary; member c; memory former a unfenced; peer a unreachable unserved; {text}")
+    progress = view.recall(Progress)._replace(wal_grew_at=view.now)
+    return replace(view, memory=view.memory.put(progress, LastUpstream(Upstream("c", "c", 5432))))
+
+
+@pytest.mark.parametrize("server", ["primary", "standby"])
+def test_wal_that_no_stream_has_brought_says_nothing_of_the_predecessor(server):
+    view = succession.with_answers(with_growing_wal(f"server {server}; request candidate b; predecessor undisclosed"))
+    assert succession.objection(view) is None and not succession.is_seen_running(view)
+
+
+def test_a_refused_connection_does_not_count_while_wal_arrives_through_a_cascade():
+    view = with_growing_wal("server standby streaming; request candidate b; predecessor refusing")
+    seen = view.recall(Vacancy)._replace(seen_running_at=view.now - 1)
+    assert succession.objection(succession.with_answers(replace(view, memory=view.memory.put(seen)))) is not None
+
+
 def test_a_new_agent_that_finds_no_last_leader_in_the_dcs_asks_its_upstream():
     assert succession.question(view_of("server standby streaming; nopeers")).server is None
     assert succession.question(view_of("server standby; nopeers")) is None

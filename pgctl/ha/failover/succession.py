@@ -121,11 +121,15 @@ def with_answers(view: View) -> View:
     if answer is not None and answer.has_probed and answer.report.pause:
         may_run = answer.primary if answer.reachable else answer.state not in DOWN_STATES
         remembered = remembered._replace(was_paused_primary=may_run)
-    is_refusing = view.predecessor is PredecessorState.REFUSING and not _streams_from(view, name)
+    has_wal_grown = view.recall(Progress).wal_grew_at == view.now
+    # In a cascade the WAL of the predecessor arrives from another member. In a standby cluster it shows nothing.
+    streams_in_cluster = view.server.replication_state == "streaming" and remote_primary.standby_cluster(view) is None
+    receives_wal = has_wal_grown and streams_in_cluster
+    is_refusing = view.predecessor is PredecessorState.REFUSING and not receives_wal and not _streams_from(view, name)
     remembered = remembered._replace(is_refusing=is_refusing)
-    # In a smart shutdown a server opens no session, and its old ones commit. Their WAL also arrives through a cascade.
-    may_send = _streams_without_agent(view, name) or view.predecessor is PredecessorState.UNDISCLOSED
-    sends_wal = may_send and view.recall(Progress).wal_grew_at == view.now
+    # In a smart shutdown a server opens no session, and its old ones commit.
+    commits_in_old_sessions = view.predecessor is PredecessorState.UNDISCLOSED and receives_wal
+    sends_wal = commits_in_old_sessions or (has_wal_grown and _streams_without_agent(view, name))
     answers_in_pause = remembered.was_paused_primary and name in _primaries_with_agent(view)
     if view.predecessor is PredecessorState.PRIMARY or answers_in_pause or (sends_wal and not _is_retired(view, name)):
         remembered = remembered._replace(seen_running_at=view.now, awaiting_since=view.now)
