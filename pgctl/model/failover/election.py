@@ -475,7 +475,7 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
     if member.hazard and not request.allow_hazard:
         hazard = hazards.of_promotion(election.cluster, member, election.leader)
         yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
-    uncopied = uncopied_slots(election.cluster, member.unready_slots or ())
+    uncopied = uncopied_slots(election.cluster, member.unready_slots or (), member.version)
     if uncopied and not request.allow_slot_loss:
         ways_out = "list them in `slots`, or use `pgctl switchover --allow-slot-loss`"
         yield Blocker(Reason.SLOT_NOT_COPIED, f"lacks slots that no setting names ({', '.join(uncopied)}): {ways_out}")
@@ -489,11 +489,13 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
         yield Blocker(Reason.NO_STANDBY, why_no_standby)
 
 
-def uncopied_slots(cluster: Cluster, unready_slots: Collection[str]) -> list[str]:
-    """Returns those of a standby's unready slots that no agent copies to it, because no setting names them."""
+def uncopied_slots(cluster: Cluster, unready_slots: Collection[str], version: int) -> list[str]:
+    """Returns those of a standby's unready slots that it will never get. Its server's `version` is 0 if that is unknown."""
     consumers = cluster.status.consumers
-    unknown = {*consumers.logical, *consumers.physical}.difference(cluster.settings.slots)
-    return sorted(unknown.intersection(unready_slots))
+    # Beside a permanent slot, PostgreSQL 17 synchronizes every failover slot, also one that no setting names.
+    may_synchronize = bool(cluster.settings.slots) and not 0 < version < 170000
+    unknown = {*consumers.physical, *(() if may_synchronize else consumers.logical)}
+    return sorted(unknown.intersection(unready_slots).difference(cluster.settings.slots, consumers.ignored))
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:

@@ -161,6 +161,12 @@ def test_no_switchover_waits_for_a_slot_that_no_setting_names(declared, expected
     assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), member(unready_slots=("feed",))) is None
 
 
+@pytest.mark.parametrize(("version", "uncopied"), [(160009, ["feed"]), (170005, []), (0, [])])
+def test_beside_a_permanent_slot_postgresql_may_synchronize_an_unknown_one(version, uncopied):
+    cluster = LED._replace(status=Status(END, consumers=Consumers(logical=("feed",))), settings=Settings(slots={"own": {}}))
+    assert election.uncopied_slots(cluster, ("feed",), version) == uncopied
+
+
 def test_logical_slots_count_after_wal_and_before_priority():
     members = (
         member("b", unready_slots=("feed",)),
