@@ -102,7 +102,8 @@ class Picture(NamedTuple):
     def answering_followers(self) -> list[str]:
         """The standbys that have answered, and stream from the last leader itself. A key may outlast the stream by a ttl."""
         answering = (standby for standby in self.standbys if standby.source is Source.ANSWER and standby.streams)
-        return [standby.name for standby in answering if standby.upstream == self.last_leader]
+        relays = {standby.name for standby in self.standbys if standby.member.relays_wal}
+        return [standby.name for standby in answering if standby.upstream is not None and standby.upstream not in relays]
 
     @property
     def streaming_without_primary(self) -> list[str]:

@@ -89,7 +89,7 @@ def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
     [
         (site.well, True, "", {"a": "", "c": ""}),
         (site.leader_lost, False, "b is unreachable", {"a": "", "c": ""}),
-        (site.store_away, False, "the server of b is read-only", {"a": "", "c": ""}),
+        (site.store_away, False, "the server of b is read-only", {"a": "cannot reach the DCS", "c": ""}),
         (
             site.leaderless,
             False,
