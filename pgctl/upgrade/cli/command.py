@@ -106,10 +106,12 @@ def upgrade(
     if finish:
         return _finish(context, scope, login, dry_run=read_only, force=force)
     if not check and (why_needless := _why_needless(context, current, to=to, back=back)):
-        if to is not None and _has_indexes_to_rebuild(context, current, to, login):
-            _complete_upgrade(context, current, login, dry_run=dry_run)
-        else:
+        if not (unfinished := _databases_to_complete(context, current, to, login)):
             context.print_message(f"Nothing to do: {why_needless}.")
+        elif dry_run:
+            context.print_message(f"{why_needless}. The indexes that are still invalid would be rebuilt.")
+        else:  # the first run had the consent to this
+            post_upgrade.rebuild_remaining_indexes(context, current, login, unfinished)
         return None
     if to is not None and check:
         major_plan.require_no_pending_rollback(current, to)
@@ -138,25 +140,16 @@ def _why_needless(context: CommandContext, cluster: Cluster, *, to: int | None, 
     return f"{cluster.scope} runs PostgreSQL {to} already" if status.version // 10000 == to else None
 
 
-def _has_indexes_to_rebuild(context: CommandContext, cluster: Cluster, to: int, login: Login) -> bool:
-    """Returns whether the command that upgraded the cluster in place was ended before it had rebuilt all indexes."""
+def _databases_to_complete(context: CommandContext, cluster: Cluster, to: int | None, login: Login) -> list[str]:
+    """Returns the databases with indexes that the command which upgraded the cluster in place did not get to rebuild."""
     plan = cluster.upgrade
     if (plan.to, plan.method, plan.step) != (to, IN_PLACE, Step.DONE):
-        return False
+        return []
     try:
-        return post_upgrade.has_invalid_indexes(context, cluster, login, to)
+        return post_upgrade.databases_with_invalid_indexes(context, cluster, login)
     except SqlError as error:
         context.warn(f"it is not known whether the upgrade has left invalid indexes: {error}")
-        return False
-
-
-def _complete_upgrade(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool) -> None:
-    """Takes the steps that follow an upgrade in place. The first run had the consent to them."""
-    will = "would be" if dry_run else "are now"
-    context.print_message(f"{cluster.scope} runs PostgreSQL {cluster.upgrade.to}. Its invalid indexes {will} rebuilt.")
-    if not dry_run:
-        for line in post_upgrade.run(context, cluster, login, context.warn):
-            context.print_message(line)
+        return []
 
 
 def _require_one_action(*are_given: bool) -> None:

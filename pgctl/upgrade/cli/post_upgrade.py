@@ -4,7 +4,7 @@ Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analy
 """
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
@@ -12,7 +12,8 @@ from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.features.upgrade import IN_PLACE
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.pg_syntax import quoted
-from pgctl.primitives.errors import OutcomeUnknown, TimeIsUp
+from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, TimeIsUp
+from pgctl.primitives.units import show_list
 from pgctl.upgrade import changed_functions
 from pgctl.upgrade.cli import read
 
@@ -71,16 +72,25 @@ def run(
         warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
-def has_invalid_indexes(context: CommandContext, cluster: Cluster, login: Login, major: int) -> bool:
-    """Returns whether an upgrade in place has left indexes that are yet to be rebuilt. Raises SqlError."""
+def databases_with_invalid_indexes(context: CommandContext, cluster: Cluster, login: Login) -> list[str]:
+    """Returns the databases in which an upgrade in place has left indexes that are yet to be rebuilt. Raises SqlError."""
     connect = read.leader_connector(cluster, login)
-    with connect("postgres") as session:
-        databases = [str(row[0]) for row in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
-    for database in databases:
+    query = changed_functions.invalidated_query(cluster.upgrade.to)
+
+    def rows(database: str, sql: str) -> Sequence[Sequence[object]]:
         with connect(database) as session:
-            if session.run(changed_functions.invalidated_query(major), context.budget(_QUERY_TIMEOUT)).rows:
-                return True
-    return False
+            return session.run(sql, context.budget(_QUERY_TIMEOUT)).rows
+
+    return [str(name) for (name,) in rows("postgres", _DATABASES) if rows(str(name), query)]
+
+
+def rebuild_remaining_indexes(context: CommandContext, cluster: Cluster, login: Login, databases: Sequence[str]) -> None:
+    """Rebuilds the indexes that an interrupted command has left. Raises ChangeFailed if one stays invalid, and SqlError."""
+    for database in databases:
+        for line in _rebuild_indexes(context, read.leader_connector(cluster, login), database, cluster.upgrade.to):
+            context.print_message(line)
+    if remaining := databases_with_invalid_indexes(context, cluster, login):
+        raise ChangeFailed(f"indexes stay invalid in {show_list(remaining)}", hint="Remove the cause, and try again.")
 
 
 def _analyze_in_stages(

@@ -365,8 +365,13 @@ def test_a_repeated_upgrade_in_place_rebuilds_the_indexes_that_the_first_run_has
     given(UpgradePlan(16, step=Step.DONE, leader="a", former=15))(prod)
     assert "would be rebuilt" in prod.run("upgrade", "--to", "16", "--in-place", "--dry-run").stdout and not statements
     first, second = (prod.run("upgrade", "--to", "16", "--in-place", "--force") for _ in range(2))
-    assert first.exit_code == 0 and statements[0] == "REINDEX INDEX CONCURRENTLY public.names", first.output
+    assert first.exit_code == 0 and statements == ["REINDEX INDEX CONCURRENTLY public.names"], first.output
     assert "Nothing to do" not in first.stdout and "Nothing to do" in second.stdout
+
+    invalid.append(("public.names", True))
+    session.run_change = lambda *_: None
+    failed = prod.run("upgrade", "--to", "16", "--in-place", "--force")
+    assert failed.exit_code == 1 and "indexes stay invalid" in failed.stderr
 
 
 def test_a_second_rollback_is_already_so(prod):
