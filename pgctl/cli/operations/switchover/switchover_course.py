@@ -32,8 +32,9 @@ from pgctl.primitives.units import show_bytes
 _WAIT_TEXT_BY_RULE = {
     **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
     **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
+    "job.46": "is waiting until the last leader can no longer commit",
 }
-"""For each rule by which a leader delays a switchover, by its id, what the leader is waiting for."""
+"""For each rule by which a leader or a candidate delays the request, by its id, what that member is waiting for."""
 _REASON_TIMEOUT = 3.0
 """Seconds for the leader to say why it has given a request up."""
 _WITHOUT_REASON = (ApiAnswer.SWITCHOVER_FAILED, ApiAnswer.FAILOVER_FAILED)
@@ -44,7 +45,7 @@ _BRIEF_REPLAY_S = 2.0
 _BACKLOG = "backlog"
 """The subject of the wait for the candidates' replay."""
 _EXPLAIN_WAIT_AFTER = 1.0
-"""Seconds without a new leader, after which the command asks the leader what it is waiting for."""
+"""Seconds without a new leader, after which the command asks what the request is waiting for."""
 _REJOIN_TIMEOUT = 60.0
 """Seconds for the standbys to stream again."""
 _SILENT_REJOIN_TIMEOUT = 2.0
@@ -171,20 +172,27 @@ def sources(seen: Observation, sent: SentRequest) -> Sources:
 
     Asking them every time would let a lost host delay each reading.
     """
-    leader = seen.keys.leader_member
-    if leader is not None and not phases.has_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
-        return Sources(Detail.KEYS, explained=(leader,))
+    member = seen.keys.member(_member_in_charge(seen.keys))
+    if member is not None and not phases.has_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
+        return Sources(Detail.KEYS, explained=(member,))
     # Before the promotion this is 0, because the wait for the standbys has not begun.
     seconds_since_promotion = seen.now - seen.since(_REJOIN).at
     return Sources(Detail.VERDICT if seconds_since_promotion > _ASK_STANDBYS_AFTER else Detail.KEYS)
 
 
+def _member_in_charge(cluster: Cluster) -> str:
+    """Returns the member that has to take the next step: the leader, or without one the candidate of a failover."""
+    request = cluster.failover_request
+    candidate = request.candidate if request is not None and not request.switchover else None
+    return cluster.leader_name or candidate or ""
+
+
 def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
-    """Returns a sentence for each phase reached, and for what the leader waits for. The runner prints each key once."""
+    """Returns a sentence for each phase reached, and for what is awaited. The runner prints each key once."""
     if seen.store_error is not None:
         return {"DCS": f"Waiting for the DCS, which does not answer ({seen.store_error})."}
     sentences = {phase: phase for phase in phases.describe_phases(sent.keys, seen.keys)}
-    name = seen.keys.leader_name or ""
+    name = _member_in_charge(seen.keys)
     explanation = seen.explanations.get(name, NO_EXPLANATION)
     rule = explanation.rule or ""
     if step := member_operations.describe_job_step(explanation):
