@@ -208,8 +208,10 @@ def _why_unknown_without_dcs(reading: Reading, *, leader_runs: bool) -> str | No
             return "The DCS denies access, and no agent answers."
         return "Neither the DCS nor any agent answers."
     # One running leader settles the question. To say that none runs, every member that was last known must have been asked.
-    if leader_runs or reading.were_all_asked:
+    if leader_runs or (reading.were_all_asked and reading.last_leader):
         return None
+    if reading.were_all_asked:  # an agent lists only the members with a key, which a primary may outlive
+        return f"The DCS {reading.dcs_trouble}, and the agent here does not say which member was the last leader."
     if reading.earlier_cluster is None:
         summary = f"The DCS {reading.dcs_trouble}, and the agent here does not know the other members. Ask on their hosts."
         return summary if reading.is_denied else f"This host may be cut off. {summary}"

@@ -14,7 +14,7 @@ from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read
 
 STOPPED = site.changed(healthy(), "c", state="stopped")
-LEADERLESS = site.cluster("a", "b", "c", leader=None, event_history=healthy().event_history)
+LEADERLESS = site.cluster("a", "b", "c", leader=None, event_history=healthy().event_history._replace(reported=Reported("a")))
 LEADERLESS = LEADERLESS._replace(members=tuple(member._replace(replication_state=None) for member in LEADERLESS.members))
 
 

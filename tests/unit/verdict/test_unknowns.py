@@ -280,3 +280,8 @@ def test_commits_are_not_said_to_wait_if_the_leader_could_not_list_its_standbys(
     reading = read(healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",))))
     reading = reporting(reporting(reading, "a", senders=senders), without_stream, replication_state="")
     assert judge.judge(reading).level == level
+
+
+def test_without_the_dcs_the_cluster_is_not_down_unless_its_last_leader_is_known():
+    assert judge.judge(without_dcs(site.cluster("b", "c", leader=None))).level == "unknown"
+    assert judge.judge(without_dcs(WITHOUT_A._replace(sync=SyncState("b"), status=Status(END)))).level == "down"
