@@ -24,6 +24,8 @@ class MemberSight(NamedTuple):
     is_synchronous: bool = False
     is_drained: bool = False
     runs_patroni: bool = False
+    hides_what_is_pending: bool = False
+    """Its Patroni says only that a restart is pending."""
     is_well: bool = True
     """Its host and its agent run, reach the DCS, and have no fault."""
     starts: int = 1

@@ -11,7 +11,7 @@ from pgctl.model.documents import cluster_documents
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings import settings_document
 from pgctl.model.stored import drains
-from tests.sim import changes_model, recovery_model, stored, truth
+from tests.sim import changes_model, patroni_model, recovery_model, stored, truth
 from tests.sim.record import WritesEnded
 from tests.sim.record_procedures import Cost, Effect, MemberSight, Sight
 from tests.sim.world import World
@@ -72,6 +72,7 @@ def _of_member(node: Any) -> MemberSight:
         should_stream=should_stream,
         is_plain=should_stream and not (tags.nofailover or tags.nosync or tags.replicatefrom or is_ruled_out),
         runs_patroni=node.patroni is not None,
+        hides_what_is_pending=node.patroni is not None and node.patroni.version == patroni_model.OLD,
         is_well=node.listens and not node.frozen and node.reaches_dcs and not node.has_fault,
         is_restored=bool(recovery_model.target_of(node)),
         has_lasting_fault=bool(node.lasting_fault),

@@ -146,9 +146,13 @@ def _must_follow(ran: Ran, name: str) -> bool:
 
 
 def _restarts_for_each_request(effect: Effect, name: str) -> bool:
-    """Returns whether that is a standby of Patroni, whose restart stays pending until its primary has a lowered limit."""
+    """Returns whether that is a standby of Patroni, whose restart stays pending until its primary has a lowered limit.
+
+    If it does not name the limit, each run restarts it before the primary too, even one that then applies the limit.
+    """
     member = effect.after.members[name]
-    awaits_limit = any(each.startswith(changes_model.LIMIT) for each in member.pending)
+    pending = (*(effect.before.members[name].pending if member.hides_what_is_pending else ()), *member.pending)
+    awaits_limit = any(each.startswith(changes_model.LIMIT) for each in pending)
     return member.runs_patroni and name != effect.before.leader and awaits_limit
 
 
