@@ -155,10 +155,22 @@ def test_wal_that_no_stream_has_brought_says_nothing_of_the_predecessor(server):
     assert succession.objection(view) is None and not succession.is_seen_running(view)
 
 
-def test_a_refused_connection_does_not_count_while_wal_arrives_through_a_cascade():
+def refused_in_cascade(*, seen_ago, wal_ago):
     view = with_growing_wal("server standby streaming; request candidate b; predecessor refusing")
-    seen = view.recall(Vacancy)._replace(seen_running_at=view.now - 1)
-    assert succession.objection(succession.with_answers(replace(view, memory=view.memory.put(seen)))) is not None
+    seen = view.recall(Vacancy)._replace(seen_running_at=None if seen_ago is None else view.now - seen_ago)
+    progress = view.recall(Progress)._replace(wal_grew_at=view.now - wal_ago)
+    return succession.with_answers(replace(view, memory=view.memory.put(seen, progress)))
+
+
+@pytest.mark.parametrize(("wal_ago", "is_awaited"), [(0, True), (0.5, True), (11, False)])
+def test_a_refused_connection_does_not_count_while_wal_arrives_through_a_cascade(wal_ago, is_awaited):
+    assert (succession.objection(refused_in_cascade(seen_ago=12, wal_ago=wal_ago)) is not None) is is_awaited
+
+
+def test_wal_through_a_cascade_only_prolongs_the_wait_for_a_primary_that_was_seen():
+    prolonged = refused_in_cascade(seen_ago=20, wal_ago=0)
+    assert succession.last_sight_left(prolonged) == prolonged.settings.ttl
+    assert succession.objection(refused_in_cascade(seen_ago=None, wal_ago=0)) is None
 
 
 def test_a_new_agent_that_finds_no_last_leader_in_the_dcs_asks_its_upstream():

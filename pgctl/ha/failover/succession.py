@@ -121,21 +121,42 @@ def with_answers(view: View) -> View:
     if answer is not None and answer.has_probed and answer.report.pause:
         may_run = answer.primary if answer.reachable else answer.state not in DOWN_STATES
         remembered = remembered._replace(was_paused_primary=may_run)
-    has_wal_grown = view.recall(Progress).wal_grew_at == view.now
-    # In a cascade the WAL of the predecessor arrives from another member. In a standby cluster it shows nothing.
-    streams_in_cluster = view.server.replication_state == "streaming" and remote_primary.standby_cluster(view) is None
-    receives_wal = has_wal_grown and streams_in_cluster
-    is_refusing = view.predecessor is PredecessorState.REFUSING and not receives_wal and not _streams_from(view, name)
-    remembered = remembered._replace(is_refusing=is_refusing)
-    # In a smart shutdown a server opens no session, and its old ones commit.
-    commits_in_old_sessions = view.predecessor is PredecessorState.UNDISCLOSED and receives_wal
-    sends_wal = commits_in_old_sessions or (has_wal_grown and _streams_without_agent(view, name))
+    remembered = remembered._replace(is_refusing=_is_refusing(view, name))
     answers_in_pause = remembered.was_paused_primary and name in _primaries_with_agent(view)
-    if view.predecessor is PredecessorState.PRIMARY or answers_in_pause or (sends_wal and not _is_retired(view, name)):
+    if (
+        view.predecessor is PredecessorState.PRIMARY
+        or answers_in_pause
+        or (_sends_wal(view, name) and not _is_retired(view, name))
+    ):
         remembered = remembered._replace(seen_running_at=view.now, awaiting_since=view.now)
     elif _is_retired(view, name):
         remembered = remembered._replace(seen_running_at=None)
     return replace(view, memory=view.memory.put(remembered))
+
+
+def _is_refusing(view: ReadView, name: str) -> bool:
+    """Returns whether the predecessor's host refuses connections, and no stream or recent WAL shows that it runs."""
+    has_sign_of_life = _streams_from(view, name) or _has_received_wal(view, within=view.settings.loop_wait)
+    return view.predecessor is PredecessorState.REFUSING and not has_sign_of_life
+
+
+def _sends_wal(view: ReadView, name: str) -> bool:
+    """Returns whether WAL has arrived in this cycle that the predecessor may just have written.
+
+    It may come through a cascade. But so does old WAL, so that needs a further sign: the server runs and opens no session,
+    as in a smart shutdown, or it was lately seen as a primary and a firewall may reject the question since.
+    """
+    if _streams_without_agent(view, name):
+        return view.recall(Progress).wal_grew_at == view.now
+    may_be_behind_firewall = view.predecessor is PredecessorState.REFUSING and last_sight_left(view) > 0
+    return (view.predecessor is PredecessorState.UNDISCLOSED or may_be_behind_firewall) and _has_received_wal(view, within=0)
+
+
+def _has_received_wal(view: ReadView, *, within: float) -> bool:
+    """Returns whether a stream has brought WAL so lately. In a standby cluster that says nothing about the last leader."""
+    grew_at = view.recall(Progress).wal_grew_at
+    streams = view.server.replication_state == "streaming" and remote_primary.standby_cluster(view) is None
+    return streams and grew_at is not None and view.since(grew_at) <= within
 
 
 def _predecessor(view: ReadView) -> str | None:

@@ -37,7 +37,7 @@ class Vacancy(NamedTuple):
     seen_running_at: Instant | None = None
     """The last leader's primary was last seen to run without its fence at this time."""
     is_refusing: bool = False
-    """Its host has refused the last connection to its server, and no stream from there is left."""
+    """Its host has refused the last connection to its server, and no WAL arrives from there."""
     has_acquired: bool = False
     """This member has acquired the leader lock since, but has yet to read that."""
 
