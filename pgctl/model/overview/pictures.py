@@ -102,8 +102,8 @@ class Picture(NamedTuple):
     def answering_followers(self) -> list[str]:
         """The standbys that have answered, and stream from the last leader itself. A key may outlast the stream by a ttl."""
         answering = (standby for standby in self.standbys if standby.source is Source.ANSWER and standby.streams)
-        relays = {standby.name for standby in self.standbys if standby.member.relays_wal}
-        return [standby.name for standby in answering if standby.upstream is not None and standby.upstream not in relays]
+        stopped_relays = [standby.name for standby in self.standbys if membership.is_down(standby.member)]
+        return [standby.name for standby in answering if standby.upstream in (self.last_leader, *stopped_relays)]
 
     @property
     def streaming_without_primary(self) -> list[str]:

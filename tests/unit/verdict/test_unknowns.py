@@ -269,6 +269,7 @@ def test_a_cascading_standby_does_not_vouch_for_a_leader_with_an_open_port():
     reading = read(cluster, lost="a", listening=frozenset("a"))
     assert judge.judge(reading).level == "degraded"
     assert judge.judge(reporting(reading, "b", replication_state="")).level == "unknown"
+    assert judge.judge(reporting(reading, "b", replication_state="", **HANGS)).level == "unknown"
     without_relay = site.changed(cluster, "b", state="stopped", replication_state=None)
     assert judge.judge(read(without_relay, lost="a", listening=frozenset("a"))).level == "degraded"
 
