@@ -30,6 +30,7 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.values import json_values
 from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 
@@ -492,8 +493,9 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
 def uncopied_slots(cluster: Cluster, unready_slots: Collection[str], version: int) -> list[str]:
     """Returns those of a standby's unready slots that it will never get. Its server's `version` is 0 if that is unknown."""
     consumers = cluster.status.consumers
-    # Beside a permanent slot, PostgreSQL 17 synchronizes every failover slot, also one that no setting names.
-    may_synchronize = bool(cluster.settings.slots) and not 0 < version < 170000
+    # Beside a permanent logical slot, PostgreSQL 17 synchronizes every failover slot, also one that no setting names.
+    has_logical_slot = any("plugin" in json_values.fields(definition) for definition in cluster.settings.slots.values())
+    may_synchronize = has_logical_slot and not 0 < version < 170000
     unknown = {*consumers.physical, *(() if may_synchronize else consumers.logical)}
     return sorted(unknown.intersection(unready_slots).difference(cluster.settings.slots, consumers.ignored))
 

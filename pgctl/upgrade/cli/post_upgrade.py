@@ -91,6 +91,7 @@ def rebuild_remaining_indexes(context: CommandContext, cluster: Cluster, login: 
             context.print_message(line)
     if remaining := databases_with_invalid_indexes(context, cluster, login):
         raise ChangeFailed(f"indexes stay invalid in {show_list(remaining)}", hint="Remove the cause, and try again.")
+    context.print_message(f"The indexes are rebuilt. If the first run has not gathered {STATISTICS}, run {ANALYZE_COMMAND}.")
 
 
 def _analyze_in_stages(

@@ -161,9 +161,13 @@ def test_no_switchover_waits_for_a_slot_that_no_setting_names(declared, expected
     assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), member(unready_slots=("feed",))) is None
 
 
-@pytest.mark.parametrize(("version", "uncopied"), [(160009, ["feed"]), (170005, []), (0, [])])
-def test_beside_a_permanent_slot_postgresql_may_synchronize_an_unknown_one(version, uncopied):
-    cluster = LED._replace(status=Status(END, consumers=Consumers(logical=("feed",))), settings=Settings(slots={"own": {}}))
+@pytest.mark.parametrize(
+    ("version", "permanent", "uncopied"),
+    [(160009, {"plugin": "pgoutput"}, ["feed"]), (170005, {"plugin": "pgoutput"}, []), (170005, {}, ["feed"])],
+)
+def test_beside_a_permanent_logical_slot_postgresql_may_synchronize_an_unknown_one(version, permanent, uncopied):
+    status = Status(END, consumers=Consumers(logical=("feed",)))
+    cluster = LED._replace(status=status, settings=Settings(slots={"own": permanent}))
     assert election.uncopied_slots(cluster, ("feed",), version) == uncopied
 
 
