@@ -160,6 +160,7 @@ def events_happened(record: Record) -> Seen:
             times += [
                 job.at for job in _of(record, JobStarted, event.member) if job.job == "Stop" and not _wrote(record, job)
             ]
+            times += _stops_of_crashed_primary(record, event.member) if event.rule == "shutdown" else []
         elif event.what == "lead" and _is_routine(record):
             times = [key.at for key in _of(record, KeySet) if key.holder == event.member]
         elif event.what in JOBS:
@@ -200,6 +201,15 @@ def _wrote(record: Record, job: JobStarted) -> bool:
     """Returns whether the job's server accepted writes when it began."""
     changes = (each for each in _of(record, WritesBegan | WritesEnded, job.member) if each.at <= job.at)
     return isinstance(max(changes, key=lambda each: each.at, default=None), WritesBegan)
+
+
+def _stops_of_crashed_primary(record: Record, name: str) -> Iterator[float]:
+    """Yields the ends of the stops during a crash recovery. An agent that shuts down records no start of that job."""
+    for job in _of(record, JobEnded, name):
+        changes = (each for each in _of(record, WritesBegan | WritesEnded, name) if each.at <= job.at)
+        last = max(changes, key=lambda each: each.at, default=None)
+        if job.job == "Stop" and isinstance(last, WritesEnded) and last.how == "started over":
+            yield job.at
 
 
 def causes_are_true(record: Record) -> Seen:
