@@ -407,7 +407,7 @@ def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
     is_direct = member.tags.replicatefrom in (None, cluster.leader_name)
     uses_slot = membership.is_streaming(member) and is_direct and not is_outdated
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
-    if confirmed is None and received < leader_lsn:  # the standby may lag, or only its key may be old
+    if confirmed is None and received != leader_lsn:  # one key is older than the other, and so may hide a lag
         return WalLag()
     receive = lsns.lag(leader_lsn, max(received, confirmed or 0))
     if not member.replay_lsn:
