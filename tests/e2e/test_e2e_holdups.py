@@ -441,7 +441,10 @@ def test_a_failover_to_a_candidate_that_cannot_catch_up_is_carried_out(build: Bu
     send_all([sender], signal.SIGSTOP)
     try:
         cluster.query(leader, "CREATE TABLE wide AS SELECT generate_series(1, 200000)")
-        done = cluster.pgctl("failover", "--candidate", candidate, "--force", timeout=120)
+        failover = ("failover", "--candidate", candidate)
+        # An agent reuses its WAL positions for a moment, so the first answer may be older than that commit.
+        cluster.wait("the lag is known", lambda: "MB behind" in cluster.pgctl(*failover, "--dry-run").stdout)
+        done = cluster.pgctl(*failover, "--force", timeout=120)
     finally:
         send_all([sender], signal.SIGCONT)
     assert done.returncode == 0 and cluster.wait_leader(other_than=leader) == candidate, done

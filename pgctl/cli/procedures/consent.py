@@ -73,7 +73,7 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
                 hint="Run the command again.",
             )
         context.warn(f"the cluster has changed while the question waited: {reasons}")
-    if any(cost.amount for cost in proposal.announcement.costs):  # data is known to be lost
+    if any(cost.amount for cost in proposal.announcement.costs):  # data will be lost, or nothing shows how much
         context.warn(proposal.announcement.loss)
     context.warn(*proposal.announcement.warnings)
     return _proceed(context, proposal)

@@ -3,6 +3,7 @@
 The write downtime is not a guess: the event history records that of earlier events.
 """
 
+import math
 from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.model.event_history import leader_change
@@ -134,8 +135,8 @@ def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lo
 
 def _wal_costs_of_failover(cluster: Cluster, candidate: str, lag: WalLag | None) -> tuple[Cost, ...]:
     """Returns the WAL that a failover would lose. While a leader runs that figure always moves, so it may double."""
-    if lag is None:
-        return (Cost("the loss of an unknown amount of WAL"),)
+    if lag is None or (cluster.leader is not None and lag.receive is None and not lag.at_least):
+        return (Cost("the loss of an unknown amount of WAL", math.inf),)
     lost_bytes = lag.receive or lag.at_least or 0
     margin = lost_bytes + _WAL_ON_ITS_WAY if cluster.leader is not None else 0
     return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)

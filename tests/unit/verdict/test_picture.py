@@ -50,6 +50,12 @@ def test_the_dcs_shows_a_lag_only_by_positions_of_one_moment(slots, lag):
     assert bool(availability.problems(picture)) == bool(lag.receive)
 
 
+@pytest.mark.parametrize(("received", "lag"), [(END, WalLag(0, 0, 0)), (END + MB, WalLag())])
+def test_a_key_that_is_newer_than_the_leaders_position_does_not_show_that_a_standby_has_caught_up(received, lag):
+    cluster = site.changed(healthy(status=Status(END)), "b", receive_lsn=received, replay_lsn=received)
+    assert pictures.draw(cluster).members["b"].lag == lag
+
+
 @pytest.mark.parametrize("words", [(), ("--all",)])
 def test_a_check_goes_by_the_answers(prod, words):
     prod.member("b", lag=20 * MB)
@@ -140,8 +146,9 @@ def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):
 
 def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_missing():
     reading = read(healthy(), lost="a")
-    loss = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.answer_by_name, "failover").loss
-    assert loss.endswith("At present that is unknown.")
+    announcement = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.answer_by_name, "failover")
+    assert announcement.loss.endswith("At present that is unknown.")
+    assert any(cost.amount for cost in announcement.costs), "so --force prints that too"
 
 
 def test_each_of_many_clusters_gets_its_own_verdict(prod):
