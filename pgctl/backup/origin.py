@@ -97,7 +97,7 @@ def choose(ask: AskPgBackRest, to: datetime | None, label: str | None, timeline:
             continue
         for period in reversed(listing.restorable.periods):
             period_end = listing.latest_target(period)
-            end_text = f"{'the last commit before ' if period.hole else ''}{histories.show_time(period_end)}"
+            end_text = f"the last commit before {histories.show_time(period_end)}"
             possible_periods.append(f"from {histories.show_time(period.since)} to {end_text}")
             backup = _newest_usable_backup(period, label, target_time)
             reaches_target = to is None or target_time <= period_end
@@ -221,9 +221,10 @@ def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tupl
 
 
 def _last_segment(plan: RestorePlan, to: datetime) -> str:
-    """Returns `Target.last_segment`. The segments in a hole may have commits from before the one before it was archived."""
-    if plan.period.hole is None:
-        return plan.period.last
+    """Returns `Target.last_segment`, which only a later backup shows.
+
+    When a segment was archived proves nothing: while it waited for the archiver, the next one may have got commits.
+    """
     wal = Wal(timelines.with_ordered_switches(plan.contents.history), plan.contents.archive.segment_size)
     number = wal.last_segment_of_backup_after(plan.period.backups, to.timestamp())
     return "" if number is None else wal.name(number)

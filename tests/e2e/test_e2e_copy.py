@@ -143,9 +143,9 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
         assert copy.query("pg1", BY_DBLINK) == [("DELETE 3",)]
 
 
-@pytest.mark.parametrize("afterwards", ["DROP DATABASE shop", pytest.param("CHECKPOINT", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("afterwards", ["drop", pytest.param("backup", marks=pytest.mark.slow)])
 def test_a_copy_has_the_data_of_its_target(build, tmp_path, bin_dir, monkeypatch, afterwards):
-    """DROP DATABASE destroys before it commits. And on a quiet cluster no commit at all follows the target.
+    """DROP DATABASE destroys before it commits. And on a quiet cluster only a backup follows the target.
 
     Backups begin only on the second timeline, so the archive has no history file.
     """
@@ -158,10 +158,13 @@ def test_a_copy_has_the_data_of_its_target(build, tmp_path, bin_dir, monkeypatch
     cluster.query(leader, "CREATE DATABASE shop")
     ((moment,),) = cluster.query(leader, "SELECT clock_timestamp()::text FROM pg_sleep(2)")  # after the backup's end
     cluster.query(leader, "SELECT pg_sleep(1)")  # the repository's times are whole seconds
-    cluster.query(leader, afterwards)
-    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
-    is_archived = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
-    cluster.wait("the segment is archived", lambda: cluster.query(leader, is_archived) == [(True,)])
+    if afterwards == "backup":
+        backup(cluster, "now")
+    else:
+        cluster.query(leader, "DROP DATABASE shop")
+        ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
+        is_archived = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
+        cluster.wait("the segment is archived", lambda: cluster.query(leader, is_archived) == [(True,)])
     copy = copy_from_backups(tmp_path, bin_dir, ["--copy", "--to", moment], {})
     with copy.running():
         assert copy.query("pg1", "SELECT datconnlimit FROM pg_database WHERE datname = 'shop'") == [(-1,)]

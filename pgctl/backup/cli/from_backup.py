@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import contents, histories, kinds, origin, repository, service, signs_of_life, tuning
+from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life, tuning
 from pgctl.backup.cli import enable, former_service, new_cluster, questions
 from pgctl.backup.cli.former_service import PROXY_ADVICE, FormerService, SavedCa
 from pgctl.backup.inventory import AskPgBackRest
@@ -66,7 +66,6 @@ from pgctl.setup.system.steps import Command, File, Step, edit_file, systemctl
 F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD_PATH = ("bootstrap", origin.BOOTSTRAP_METHOD)
-_LAST_REPLAYED_COMMIT = "SELECT extract(epoch FROM pg_catalog.pg_last_xact_replay_timestamp())"
 _INVALID_DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datconnlimit = -2"
 _GIVE_UP_AFTER = 120.0
 """Seconds for which the agent may report neither a job nor a primary."""
@@ -428,20 +427,14 @@ class FromBackup(Origin):
         else:
             _await_ownership(context, cluster)
         if self._to is not None:
-            self._report_target(self._to)
+            self._require_valid_databases(self._to)
 
-    def _report_target(self, to: datetime) -> None:
-        """Says when the last restored transaction ended, because the last commits of a lost cluster may not be archived.
-
-        Raises PgctlError if the target lies within a DROP DATABASE. The cluster runs, as the others may be wanted.
-        """
+    def _require_valid_databases(self, to: datetime) -> None:
+        """Raises PgctlError if the target lies within a DROP DATABASE. The cluster runs, as the others may be wanted."""
         login = session.agent_login(self._context, "postgres")
         outcome.check_primary(self._context, self._member)  # it waits until the server has loaded its last pg_hba.conf
         with session.Session.open_internal(self._member.address, self._member.port, login, "postgres") as connection:
             names = [str(name) for (name,) in connection.run(_INVALID_DATABASES).rows]
-            ((ended,),) = connection.run(_LAST_REPLAYED_COMMIT).rows
-        if ended is not None:  # the server forgets it when it restarts
-            self._context.print_message(f"The last restored transaction ended at {histories.show_time(float(str(ended)))}.")
         if names:
             hint = "Start over after `pgctl leave --local`. If you do not need that, `pgctl token new` adds the next host."
             raise origin.invalid_databases_error(names, to, hint)

@@ -6,8 +6,6 @@ instead, that of the last transaction which ended by the requested time. pg_wald
 PostgreSQL 15, xlogrecovery.c (recoveryStopsBefore), dbcommands.c.
 """
 
-import logging
-import os
 import re
 import struct
 from collections.abc import Callable
@@ -25,8 +23,6 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import ServerError
-
-log = logging.getLogger(__name__)
 
 _SEGMENTS_AT_ONCE = 4
 """Segments for each run of pg_waldump. It also gets the one before, in which a record may begin."""
@@ -98,9 +94,8 @@ def check(
     """Reads the WAL from the backup up to the target `to`, and returns where the recovery has to stop.
 
     Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
-    when a segment is missing. `last_segment` is the number of one that was completed after `to`, if that is known. The WAL
-    may end with it, as that of a quiet cluster does, without a later transaction. That does not hold if the segment is full:
-    the cluster was writing then, and has gone on to do so while the segment waited for the archiver.
+    when a segment is missing. `last_segment` is the number of the last one of a backup that ended after `to`, if there is
+    one. The WAL may end with it, as that of a quiet cluster does, without a later transaction.
 
     It fetches and scans a few segments at a time, until it has seen a transaction that ended after `to`, and has all the
     segments that make the backup consistent. `archive_newest` has the leader archive its newest WAL.
@@ -126,26 +121,12 @@ def check(
         if not has_asked_leader:
             archive_newest()
             has_asked_leader = True
-        elif search.has_reached_target and is_consistent:
-            # No later transaction is archived, but the last one ended exactly at the target, so nothing is missing.
-            break
-        elif is_consistent and has_last_segment and _was_switched(_segment_path(fetcher, wal, first_on_disk)):
-            log.warning(
-                "no transaction after the recovery target is archived, so any between the last one and the target are "
-                "lost  last=%s",
-                search.last_time or "in the backup",
-            )
+        elif is_consistent and (search.has_reached_target or has_last_segment):
+            # No later transaction is archived. But the last one ended exactly at the target, or a backup after it.
             break
         else:
             raise _target_unreachable(problem, search, consistent=is_consistent)
     return _stopping_point(search, wal, backup)
-
-
-def _was_switched(segment: Path) -> bool:
-    """Returns whether the segment was ended early, as by archive_timeout or a backup. The rest of it is zeros then."""
-    with segment.open("rb") as file:
-        file.seek(-_WAL_PAGE_SIZE, os.SEEK_END)
-        return not any(file.read())
 
 
 def last_transaction_time(fetcher: Fetcher, wal: Wal, numbers: range) -> float | None:

@@ -1,5 +1,6 @@
 """The repository's options, pgBackRest's errors, and what a lost cluster is restored from."""
 
+import re
 import subprocess
 from pathlib import PurePath
 
@@ -187,6 +188,13 @@ def test_the_new_timeline_comes_after_all_in_the_archive():
     assert method["command"].count("touch") == 1 and "touch pg_wal/00000003.history" in method["command"]
     assert "--target-timeline=current" in method["command"]
     assert method["recovery_conf"]["recovery_target_timeline"] == "2"
+
+
+@pytest.mark.parametrize(("to", "last_segment"), [(300, "000000010000000000000004"), (520, "")])
+def test_only_a_later_backup_shows_that_the_wal_may_end_without_a_later_commit(to, last_segment):
+    chosen = origin.choose(asking([(1, 2), (1, 3), (1, 4), (1, 5)], backups=[(2, 1), (4, 1)]), at(to), None)
+    command = origin.bootstrap_method(chosen, PurePath("/d"), PurePath("/data"))["command"]
+    assert re.search(r'"last_segment": ?"(\w*)"', command)[1] == last_segment
 
 
 def test_an_earlier_backup_may_be_named():

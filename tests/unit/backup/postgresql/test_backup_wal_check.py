@@ -22,11 +22,11 @@ WAL = Wal(TimelineHistory(2, (Switch(1, 8 * SIZE + 500),)), SIZE)
 BACKUP = Backup("monday", 0, 1, 3 * SIZE + 200, start_lsn=2 * SIZE)
 
 
-def segment(number, identifier=77, rest=b"\0"):
-    """One commit, in the minute of its number. Zeros follow, as after a switch."""
+def segment(number, identifier=77):
+    """One commit, in the minute of its number."""
     at, time = lsns.show(number * SIZE + 100), f"2026-12-18 14:{number:02}:00.000000 UTC"
     line = f"rmgr: Transaction len (rec/tot):     34/    34, tx:  7, lsn: {at}, prev 0/0, desc: COMMIT {time}"
-    return (struct.pack("=24xQ", identifier) + f"\n{line}; inval msgs\n".encode()).ljust(SIZE, rest)
+    return (struct.pack("=24xQ", identifier) + f"\n{line}; inval msgs\n".encode()).ljust(SIZE, b"\0")
 
 
 @pytest.fixture
@@ -63,19 +63,11 @@ def test_wal_that_ends_before_the_target_is_no_success(check):
     assert check(13, 0).stop == 13 * SIZE + 100, "the target that the error names is possible"
 
 
-def test_wal_that_was_archived_after_the_target_needs_no_later_commit(check, tmp_path):
+def test_wal_up_to_the_end_of_a_later_backup_needs_no_later_commit(check, tmp_path):
     assert check(20, last_segment=12).stop == 13 * SIZE + 100, "the leader is asked first"
     (tmp_path / WAL.name(12)).unlink()
     with pytest.raises(ServerError, match=f"lacks the WAL segment {WAL.name(12)}"):
         check(20, last_segment=12)
-
-
-def test_a_full_segment_does_not_show_that_the_cluster_was_quiet(check, tmp_path):
-    (tmp_path / WAL.name(6)).unlink()
-    assert check(20, last_segment=5).stop == 5 * SIZE + 100
-    (tmp_path / WAL.name(5)).write_bytes(segment(5, rest=b" "))
-    with pytest.raises(ServerError, match=f"lacks the WAL segment {WAL.name(6)}.*14:05:00.000000"):
-        check(20, last_segment=5)
 
 
 def test_a_backup_that_ended_after_the_target_shows_how_far_the_wal_is_needed():
