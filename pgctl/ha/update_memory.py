@@ -49,7 +49,7 @@ OBSERVERS: tuple[Observer, ...] = (
     host_loss.observe,
     failover_requests.observe,
     failover_requests.observe_handover,
-    failover_requests.observe_successor,
+    failover_requests.observe_run,
     preferred.observe,
     namesakes.observe,
     evidence.observe,

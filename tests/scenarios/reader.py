@@ -4,6 +4,7 @@
 host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tags; a watchdog is required and unusable
 cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001|none
         timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
+        [recorded [by-hand]]                     the event history has that promotion, as a failover
         [nohistory]                              there is no `/history`
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no DCS, but what it held last
@@ -70,6 +71,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         vanished 2                                  seconds since the leader lock was found gone before its lease had ended
         unfenced                                    the former leader's last key showed a primary in a pause
         successor b                                 a request named this member while the server here ran as a primary
+        led                                         that primary has held the leader lock, and has run since
         added c                                     the standby that was made synchronous for a switchover
         withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
@@ -90,7 +92,7 @@ from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
-from pgctl.ha.failover.failover_requests import DueRequest, Handover, RequestedSuccessor
+from pgctl.ha.failover.failover_requests import DueRequest, Handover, RunAsPrimary
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.serving import Serving
 from pgctl.ha.irreversible import Withheld
@@ -109,7 +111,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
-from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.event_history.events import BY_AGENT_EXIT, Event, EventHistory, EventKind
 from pgctl.model.features.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
 from pgctl.model.reports.partner import Contact
@@ -350,6 +352,10 @@ def cluster(draft: Draft, words: Words) -> None:
     promoted = words.value("promoted")
     lines = tuple(HistoryLine(past, Lsn(past * 0x1000000), "", leader=promoted) for past in range(1, timeline))
     standbys = words.value("sync")
+    if words.flag("recorded"):
+        at = "2026-01-01T00:00:00+00:00"
+        failover = Event(at, EventKind.FAILOVER, promoted, target=promoted, timeline=timeline, noticed=words.flag("by-hand"))
+        draft.cluster = draft.cluster._replace(event_history=EventHistory((failover,)))
     draft.cluster = draft.cluster._replace(
         settings=settings,
         initialize=initialize,
@@ -783,7 +789,7 @@ def memory(draft: Draft, words: Words) -> None:
         LockRefusals(words.number("refusals") or 0, "it cannot be taken yet"),
         ForeignTimeline(words.number("foreign")),
         Handover(words.value("handover") or None, ago("offered")),
-        RequestedSuccessor(words.value("successor") or None),
+        RunAsPrimary(words.value("successor") or None, words.flag("led")),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),

@@ -9,12 +9,14 @@ from typing import NamedTuple
 from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 GRACE = 10.0
 """Seconds that the requested member has to acquire the leader lock, once there is no leader, before others may."""
+_PROMOTIONS_OF_ANOTHER_MEMBER = (EventKind.SWITCHOVER, EventKind.FAILOVER)
 
 
 class DueRequest(NamedTuple):
@@ -40,10 +42,13 @@ class Handover(NamedTuple):
     """The primary has written its shutdown checkpoint at this position."""
 
 
-class RequestedSuccessor(NamedTuple):
-    """The member that an operator has asked to take over while the server here ran, or started, as a primary."""
+class RunAsPrimary(NamedTuple):
+    """The agent remembers this while the server here runs, or starts, as a primary."""
 
-    name: str | None = None
+    successor: str | None = None
+    """An operator has asked this member to take over from it."""
+    has_led: bool = False
+    """It has held the leader lock, and has run ever since. So nobody has started it on purpose beside another leader."""
 
 
 NO_HANDOVER = Handover()
@@ -74,23 +79,36 @@ def observe_handover(view: View) -> Handover:
     return handover
 
 
-def observe_successor(view: View) -> RequestedSuccessor:
-    """Returns the memory of the requested successor. It outlasts the request, which is closed after the promotion.
+def observe_run(view: View) -> RunAsPrimary:
+    """Returns the memory of the primary's run. The successor outlasts the request, which is closed after the promotion.
 
-    It ends with this run of the server, so that an operator may start a former primary again to copy its commits.
+    The memory ends with this run of the server, so that an operator may start a former primary again to copy its commits.
     """
     if view.server.phase not in RUNNING or view.server.phase is Phase.STANDBY:
-        return RequestedSuccessor()
+        return RunAsPrimary()
+    run = RunAsPrimary(has_led=True) if view.leads else view.recall(RunAsPrimary)
     request = view.cluster.failover_request if was_read(view) and is_due(view) else None
     if request is not None and request.candidate not in (None, view.me):
         replaces_this_member = (request.leader or request.expected_leader) in (None, "", view.me)
-        return RequestedSuccessor(request.candidate if replaces_this_member else None)
-    return RequestedSuccessor() if view.leads else view.recall(RequestedSuccessor)
+        return run._replace(successor=request.candidate if replaces_this_member else None)
+    return run
 
 
 def is_replaced_on_request(view: View) -> bool:
-    """Returns whether the member that an operator has asked to take over from the server here is the leader now."""
-    return was_read(view) and view.another_leads and view.cluster.leader_name == view.recall(RequestedSuccessor).name
+    """Returns whether another member is the leader, because an operator has asked it to take over from the server here.
+
+    An agent that was frozen or cut off has missed the request, and finds the promotion in the event history. A promotion by
+    hand is only `noticed` there, and replaces nobody.
+    """
+    if not was_read(view) or not view.another_leads:
+        return False
+    run = view.recall(RunAsPrimary)
+    if view.cluster.leader_name == run.successor:
+        return True
+    if not run.has_led or view.server.timeline is None:
+        return False
+    changes = (event for event in view.cluster.event_history.events if event.what in _PROMOTIONS_OF_ANOTHER_MEMBER)
+    return any((event.timeline or 0) > view.server.timeline and not (event.noticed or event.failed) for event in changes)
 
 
 def is_handing_over(view: View) -> bool:

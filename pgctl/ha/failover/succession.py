@@ -18,6 +18,7 @@ The premises, which `docs/reference/data-safety.md` names for operators, and `te
 * A primary without a fence has stopped by that deadline, or its server answers this member. The wait is only a TTL
   after its last answer if the fence has died, or if this agent has started after the predecessor's key expired.
 * This member knows that server's address: from its key, from `/status`, or because it streams from there.
+* If an operator overrules, a server has stopped once its host refuses connections and no more WAL arrives.
 * No person starts or promotes the predecessor's server after it was seen retired.
 * A DCS that drops a lease early shows that (`early_loss`), or loses all keys with it (`vacancy`).
 """
