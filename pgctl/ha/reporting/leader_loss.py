@@ -65,6 +65,8 @@ class LeaderLoss(NamedTuple):
     """The time of the last commit that was replayed, by the primary's wall clock."""
     commit_arrived_at: Instant | None = None
     """When that commit was first seen here."""
+    sync_changed_at: Instant | None = None
+    """When a change of `/sync` was last seen. It may have released commits that had waited for a lost standby."""
     silent_since: Instant | None = None
     """From when the leader is known to have accepted no write."""
 
@@ -89,12 +91,15 @@ def observe(view: View) -> LeaderLoss:
     if view.another_leads or loss.lock_free_at is None:
         streams = view.server.replication_state == "streaming"
         loss = loss._replace(stream_ended_at=None if streams else view.began(loss.stream_ended_at))
+        if view.memory.cluster is not None and view.memory.cluster.sync != cluster.sync:
+            loss = loss._replace(sync_changed_at=view.now)
     if view.another_leads:
         return LeaderLoss(
             leader=cluster.leader_name or "",
             stream_ended_at=loss.stream_ended_at,
             last_commit=loss.last_commit,
             commit_arrived_at=loss.commit_arrived_at,
+            sync_changed_at=loss.sync_changed_at,
         )
     if cluster.leader is None:
         loss = _observe_free_lock(view, cluster, loss)
@@ -193,7 +198,8 @@ def _committed_until_lost(
 ) -> bool:
     """Returns whether commits came steadily until the leader's last lease renewal, and the stream has stayed open."""
     commits_were_steady = commits.acknowledged == commits.last  # the last commit did not end a silence
-    if not commits_were_steady or loss.stream_ended_at is not None:
+    may_have_waited = loss.sync_changed_at is not None and loss.sync_changed_at > last_commit_at
+    if not commits_were_steady or may_have_waited or loss.stream_ended_at is not None:
         return False
     arrived_at = view.now if loss.commit_arrived_at is None else loss.commit_arrived_at
     arrived_promptly = arrived_at - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER

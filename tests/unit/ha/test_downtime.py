@@ -103,3 +103,12 @@ def test_a_start_is_not_charged_with_an_outage_that_began_after_it():
     view = reader.read(["host a", "leader a", 'server down control "in production"'])
     view = replace(view, memory=view.memory.put(Outage(view.now - 1, was_serving=True)))
     assert downtime.ended_at(view, view.now - 1) is None
+
+
+@pytest.mark.parametrize(("sync_changed_ago", "silent_for"), [(40, 29.0), (27, 22.5)])
+def test_a_commit_may_have_been_acknowledged_only_when_a_lost_standby_was_replaced(sync_changed_ago, silent_for):
+    view = reader.read(["host b", "server standby timeline 1 lsn 0/50 replayed 0/50 streaming"])
+    loss = LeaderLoss("a", synchronous=True, lock_free_at=view.now, commit_arrived_at=view.now - 30)
+    loss = loss._replace(sync_changed_at=view.now - sync_changed_ago)
+    commits = Commits(view.wall - 30, acknowledged=view.wall - 30)
+    assert view.now - leader_loss._no_writes_since(view, loss, commits) == silent_for
