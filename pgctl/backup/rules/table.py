@@ -124,7 +124,8 @@ def finish(view: ReadView) -> Plan:
 
 def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
     plan = server_jobs.start_job(view, job)
-    return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
+    claim = timeline_claim.claim(view, job.timeline, without_lock=not view.leads)
+    return replace(plan, effects=(*claim, *plan.effects))
 
 
 GUARDS = (

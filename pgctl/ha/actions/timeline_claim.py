@@ -45,9 +45,10 @@ def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     return (*close_upgrade, *claim(view, timeline), StartJob(job))
 
 
-def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:
+def claim(view: ReadView, timeline: int, *, without_lock: bool = False) -> tuple[ClaimTimeline, ...]:
     """Returns the write that claims this timeline for this member, or none if the timeline is 0 (unknown)."""
-    return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")),) if timeline else ()
+    write = ClaimTimeline(TimelineClaim(timeline, view.me, without_lock), view.cluster.revision("promotion"))
+    return (write,) if timeline else ()
 
 
 def next_timeline(view: View) -> int:

@@ -70,10 +70,11 @@ def observe(view: View) -> Vacancy:
     vacancy = view.recall(Vacancy)
     if cluster is None:
         return vacancy
+    claim = cluster.timeline_claim
     if cluster.leader is not None:
         vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members)
-    elif last_cluster is not None and cluster.timeline_claim.timeline > last_cluster.timeline_claim.timeline:
-        vacancy = _after_promotion_of(cluster.timeline_claim.member, vacancy)
+    elif last_cluster is not None and claim.timeline > last_cluster.timeline_claim.timeline and not claim.without_lock:
+        vacancy = _after_promotion_of(claim.member, vacancy)
     if (key := cluster.member(vacancy.former_leader or "")) is not None:
         may_run = key.state not in (State.STOPPING, *DOWN_STATES)
         vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and may_run)

@@ -77,7 +77,8 @@ def promotion_to_record(view: ReadView) -> History | None:
 
 def _is_claimed_and_unrecorded(view: ReadView, timeline: int) -> bool:
     """Returns whether this member has claimed `timeline` for its promotion, and `/history` does not show it yet."""
-    return view.cluster.history.timeline < timeline and view.cluster.timeline_claim == (timeline, view.me)
+    claim = view.cluster.timeline_claim
+    return view.cluster.history.timeline < timeline and (claim.timeline, claim.member) == (timeline, view.me)
 
 
 def with_lost_promotion(view: View) -> View:

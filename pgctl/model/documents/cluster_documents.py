@@ -199,7 +199,8 @@ def read_timeline_claim(text: str) -> TimelineClaim:
 
 
 def write_timeline_claim(claim: TimelineClaim) -> str:
-    return json_values.dump({"timeline": claim.timeline, "member": claim.member})
+    optional = {"without_lock": True} if claim.without_lock else {}
+    return json_values.dump({"timeline": claim.timeline, "member": claim.member, **optional})
 
 
 def read_failover_request(text: str) -> FailoverRequest | None:

@@ -85,6 +85,8 @@ class TimelineClaim(NamedTuple):
 
     timeline: int = 0
     member: str = ""
+    without_lock: bool = False
+    """A standby has claimed it for data that it recovers beside the leader. So the claim does not show that it has led."""
 
 
 def updated_history(

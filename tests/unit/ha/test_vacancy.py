@@ -8,6 +8,7 @@ from pgctl.ha import readings
 from pgctl.ha.failover import succession
 from pgctl.ha.remembered.vacancy import Vacancy
 from pgctl.ha.update_memory import update
+from pgctl.model.documents import cluster_documents
 from pgctl.model.members.member import Member, MemberName, Role, State
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, ServerState
@@ -76,3 +77,9 @@ def test_a_member_that_has_led_between_two_readings_is_the_predecessor():
     unseen = after(LED._replace(leader=None, members=(*LED.members, b), timeline_claim=TimelineClaim(2, b.name)))
     unseen = replace(unseen, host=replace(unseen.host, name=MemberName("c")))
     assert succession.objection(unseen).text == "the primary of b may still run without a fence"
+
+
+def test_a_standby_that_has_begun_a_recovery_is_not_taken_for_the_predecessor():
+    claim = TimelineClaim(2, "c", without_lock=True)
+    stored = cluster_documents.read_timeline_claim(cluster_documents.write_timeline_claim(claim))
+    assert after(LED._replace(leader=None, timeline_claim=stored)).recall(Vacancy).former_leader == LED.leader_name
