@@ -71,7 +71,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         vanished 2                                  seconds since the leader lock was found gone before its lease had ended
         unfenced                                    the former leader's last key showed a primary in a pause
         successor b                                 a request named this member while the server here ran as a primary
-        led                                         that primary has held the leader lock, and has run since
+        led 3                                       that primary has held the leader lock, when 3 was the last timeline
         added c                                     the standby that was made synchronous for a switchover
         withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
@@ -789,7 +789,7 @@ def memory(draft: Draft, words: Words) -> None:
         LockRefusals(words.number("refusals") or 0, "it cannot be taken yet"),
         ForeignTimeline(words.number("foreign")),
         Handover(words.value("handover") or None, ago("offered")),
-        RunAsPrimary(words.value("successor") or None, words.flag("led")),
+        RunAsPrimary(words.value("successor") or None, words.number("led")),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),

@@ -47,8 +47,10 @@ class RunAsPrimary(NamedTuple):
 
     successor: str | None = None
     """An operator has asked this member to take over from it."""
-    has_led: bool = False
-    """It has held the leader lock, and has run ever since. So nobody has started it on purpose beside another leader."""
+    timeline_when_leader: int | None = None
+    """The highest timeline that was known when it last had the leader lock. It is None if it has not had that in this run,
+    as when an operator has started it beside another leader."""
+    postmaster_pid: int | None = None
 
 
 NO_HANDOVER = Handover()
@@ -86,7 +88,14 @@ def observe_run(view: View) -> RunAsPrimary:
     """
     if view.server.phase not in RUNNING or view.server.phase is Phase.STANDBY:
         return RunAsPrimary()
-    run = RunAsPrimary(has_led=True) if view.leads else view.recall(RunAsPrimary)
+    run = view.recall(RunAsPrimary)
+    if (postmaster := view.server.postmaster) is not None:
+        is_same_run = run.postmaster_pid in (None, postmaster.pid)
+        run = (run if is_same_run else RunAsPrimary())._replace(postmaster_pid=postmaster.pid)
+    if was_read(view) and view.leads:
+        recorded = (event.timeline or 0 for event in view.cluster.event_history.events)
+        timeline = max(view.server.timeline or 0, view.cluster.history.timeline, *recorded)
+        run = run._replace(successor=None, timeline_when_leader=timeline)
     request = view.cluster.failover_request if was_read(view) and is_due(view) else None
     if request is not None and request.candidate not in (None, view.me):
         replaces_this_member = (request.leader or request.expected_leader) in (None, "", view.me)
@@ -105,10 +114,10 @@ def is_replaced_on_request(view: View) -> bool:
     run = view.recall(RunAsPrimary)
     if view.cluster.leader_name == run.successor:
         return True
-    if not run.has_led or view.server.timeline is None:
+    if (last_timeline := run.timeline_when_leader) is None:
         return False
     changes = (event for event in view.cluster.event_history.events if event.what in _PROMOTIONS_OF_ANOTHER_MEMBER)
-    return any((event.timeline or 0) > view.server.timeline and not (event.noticed or event.failed) for event in changes)
+    return any((event.timeline or 0) > last_timeline and not (event.noticed or event.failed) for event in changes)
 
 
 def is_handing_over(view: View) -> bool:

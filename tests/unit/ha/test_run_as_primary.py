@@ -1,0 +1,33 @@
+"""Which primary counts as replaced in maintenance mode, if its agent has missed the request for the failover."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha.failover import failover_requests
+from pgctl.model.server.server_state import Phase, Postmaster
+from tests.scenarios import reader
+
+FAILED_OVER = "cluster pause timeline 4 promoted b recorded"
+
+
+def cycle(previous, cluster, leader, pid=7, **server):
+    view = reader.read(["host a", cluster, f"leader {leader}", "server primary timeline 3"])
+    view = replace(view, server=replace(view.server, postmaster=Postmaster(pid, 1.0), **server))
+    view = replace(view, memory=previous.memory) if previous else view
+    return replace(view, memory=view.memory.put(failover_requests.observe_run(view)))
+
+
+@pytest.mark.parametrize(
+    ("when_leader", "since", "is_replaced"),
+    [
+        ("cluster pause timeline 3", {}, True),
+        ("cluster pause timeline 3", {"phase": Phase.STARTING, "timeline": None}, True),
+        ("cluster pause timeline 3", {"pid": 8}, False),
+        (FAILED_OVER, {}, False),
+    ],
+    ids=["frozen", "in crash recovery", "started again by hand", "has led after that failover"],
+)
+def test_only_a_failover_since_this_run_had_the_lock_replaces_it(when_leader, since, is_replaced):
+    leading = cycle(None, when_leader, "a leased")
+    assert failover_requests.is_replaced_on_request(cycle(leading, FAILED_OVER, "b", **since)) is is_replaced
