@@ -178,9 +178,8 @@ def choose_restore(
     _require_program(source, installed, plan.contents.archive.major)  # again, now that PostgreSQL's version is known
     backup = plan.stored_backup.backup
     end_time = times.to_text(times.local_time(Wall(plan.end_time)))
-    context.print_message(
-        f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {end_time}."
-    )
+    wal = f"its WAL until {end_time}" if to else f"all WAL that was archived, the last of it at {end_time}"
+    context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with {wal}.")
     for other_timeline in plan.other_timelines:
         context.print_message(f"It follows timeline {plan.contents.history.timeline}. Not restored: {other_timeline}.")
     # Without a recovery target the user expects all data, but replay ends at the first missing WAL segment.

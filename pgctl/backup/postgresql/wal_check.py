@@ -229,6 +229,8 @@ def _target_unreachable(problem: str, search: TargetSearch, *, consistent: bool,
     """Returns the error for WAL that ends too early. If the backup is `consistent` by then, it names the latest target."""
     if consistent and search.last_time:
         detail = f"the WAL before it ends with a transaction of {search.last_time}+00, the latest possible target there"
-    return ServerError(
-        problem, detail=detail, hint="Choose an earlier target, or one after a later backup, or put the file back."
+    hint = (
+        "Choose an earlier target, or one after a later backup, or put the file back. "
+        "Without --to, a new cluster gets all that can be replayed."
     )
+    return ServerError(problem, detail=detail, hint=hint)
