@@ -362,7 +362,7 @@ def _receive_and_replay_lsns(member: Member) -> tuple[Lsn | None, Lsn | None]:
 def wal_position(lsn: Lsn | None, leader_lsn: Lsn, lag: int | None = None) -> WalPosition:
     """Returns a position with its `lag`. `leader_lsn` is the leader's last position in the DCS, or 0 if there is none.
 
-    Scripts rely on patronictl's figure, the distance to `leader_lsn`. So that upper bound is shown where the lag is unknown.
+    Scripts rely on patronictl's figure, the distance to `leader_lsn`. So that estimate is shown where the lag is unknown.
     """
     if not lsn:
         return WalPosition()

@@ -135,11 +135,14 @@ def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lo
 
 def _wal_costs_of_failover(cluster: Cluster, candidate: str, lag: WalLag | None) -> tuple[Cost, ...]:
     """Returns the WAL that a failover would lose. While a leader runs that figure always moves, so it may double."""
-    if lag is None or (cluster.leader is not None and lag.receive is None and not lag.at_least):
-        return (Cost("the loss of an unknown amount of WAL", math.inf),)
+    unknown = Cost("the loss of an unknown amount of WAL", math.inf)
+    if lag is None:
+        return (unknown,)
     lost_bytes = lag.receive or lag.at_least or 0
     margin = lost_bytes + _WAL_ON_ITS_WAY if cluster.leader is not None else 0
-    return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)
+    known = Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin)
+    has_all_commits = cluster.synchronous and cluster.sync.lists(candidate) and cluster.sync.quorum == 0
+    return (known, unknown) if lag.receive is None and not has_all_commits else (known,)
 
 
 def _wal_loss_of_failover(cluster: Cluster, candidate: str, lag: WalLag | None) -> str:
@@ -352,7 +355,7 @@ def _restart_of_standby(picture: pictures.Picture, member: Member, condition: st
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
-    """Returns warnings about commits that may be lost, and about an earlier request that this one replaces."""
+    """Returns warnings about commits and slots that may be lost, and about an earlier request that this one replaces."""
     lines = []
     open_request = cluster.failover_request
     if open_request is not None and (open_request.scheduled_at or open_request.schedule_error):
@@ -364,6 +367,9 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     is_synchronous_cluster = cluster.settings.synchronous and cluster.sync.active
     if name and not request.switchover and is_synchronous_cluster and not cluster.sync.lists(name):
         lines.append(f"{name} is not synchronous: transactions that were acknowledged may be lost")
+    if cluster.leader is not None and cluster.settings.standby_cluster is None:
+        lost_slots = (slot for slot in cluster.status.lost_slots if slot in cluster.settings.slots)
+        lines += (f"this drops any saved copy from which the lost slot {slot} could continue" for slot in lost_slots)
     return tuple(lines)
 
 

@@ -151,6 +151,12 @@ def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_m
     assert any(cost.amount for cost in announcement.costs), "so --force prints that too"
 
 
+def test_without_a_leader_the_loss_of_an_asynchronous_failover_is_unknown():
+    cluster = healthy()._replace(leader=None)
+    statuses = read(cluster, lost="a").answer_by_name
+    assert any(cost.amount for cost in forecast.of_switchover(cluster, FailoverRequest(None, "b"), statuses).costs)
+
+
 def test_each_of_many_clusters_gets_its_own_verdict(prod):
     for number in range(40):
         prod.open(f"lost{number}").put("initialize", "1", budget=BUDGET)
@@ -185,3 +191,9 @@ def test_a_standby_that_writes_and_does_not_flush_is_behind(replay_from_flush, i
     standby = replace(answers["b"], replayed=flushed + replay_from_flush)
     problems = availability.problems(pictures.draw(healthy(), (leader, standby, answers["c"])))
     assert [problem.startswith("b is 4 MB behind") for problem in problems] == [True] * is_behind
+
+
+@pytest.mark.parametrize(("lost_slots", "is_warned"), [(("feed",), True), (("unknown",), False)])
+def test_a_switchover_warns_that_a_lost_slot_can_then_no_longer_continue(lost_slots, is_warned):
+    cluster = healthy(settings=Settings(slots={"feed": {"plugin": "pgoutput"}}), status=Status(END, lost_slots=lost_slots))
+    assert ("saved copy" in " ".join(forecast.cautions(cluster, FailoverRequest("a", "b")))) is is_warned
