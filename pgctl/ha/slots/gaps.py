@@ -117,6 +117,7 @@ def for_status(view: ReadView) -> Consumers:
         physical=physical,
         claimed=view.cluster.timeline_claim.timeline,
         ignored=ignored,
+        synchronized=tuple(slot.name for slot in used if logical_slots.is_synchronized(view, slot)),
     )
 
 

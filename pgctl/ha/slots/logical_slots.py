@@ -82,6 +82,11 @@ def _uses_failover_slots(view: View) -> bool:
     return has_failover_slots(view.server.version) and str(value).lower() not in ("off", "false", "no", "0")
 
 
+def is_synchronized(view: ReadView, slot: Slot) -> bool:
+    """Returns whether the standbys get this slot of the primary. Beside a permanent one, they get every failover slot."""
+    return slot.failover and _uses_failover_slots(view) and bool(wanted_slots.permanent_logical(view))
+
+
 def cascading_upstream(view: ReadView) -> Member | None:
     """Returns the running member that this standby streams from instead of the leader, or None."""
     replicate_from = view.host.tags.replicatefrom

@@ -74,6 +74,7 @@ def _read_consumers(document: Mapping[str, object]) -> Consumers:
         physical=json_values.texts(document.get("physical")),
         claimed=json_values.integer(document.get("claimed")) or 0,
         ignored={slot: json_values.text(name) or "" for slot, name in json_values.fields(document.get("ignored")).items()},
+        synchronized=json_values.texts(document.get("synchronized")),
     )
 
 

@@ -30,7 +30,6 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.values import json_values
 from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 
@@ -476,7 +475,7 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
     if member.hazard and not request.allow_hazard:
         hazard = hazards.of_promotion(election.cluster, member, election.leader)
         yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
-    uncopied = uncopied_slots(election.cluster, member.unready_slots or (), member.version)
+    uncopied = uncopied_slots(election.cluster, member.unready_slots or ())
     if uncopied and not request.allow_slot_loss:
         ways_out = "list them in `slots`, or use `pgctl switchover --allow-slot-loss`"
         yield Blocker(Reason.SLOT_NOT_COPIED, f"lacks slots that no setting names ({', '.join(uncopied)}): {ways_out}")
@@ -490,14 +489,11 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
         yield Blocker(Reason.NO_STANDBY, why_no_standby)
 
 
-def uncopied_slots(cluster: Cluster, unready_slots: Collection[str], version: int) -> list[str]:
-    """Returns those of a standby's unready slots that it will never get. Its server's `version` is 0 if that is unknown."""
+def uncopied_slots(cluster: Cluster, unready_slots: Collection[str]) -> list[str]:
+    """Returns those of a standby's unready slots that it will never get."""
     consumers = cluster.status.consumers
-    # Beside a permanent logical slot, PostgreSQL 17 synchronizes every failover slot, also one that no setting names.
-    has_logical_slot = any("plugin" in json_values.fields(definition) for definition in cluster.settings.slots.values())
-    may_synchronize = has_logical_slot and not 0 < version < 170000
-    unknown = {*consumers.physical, *(() if may_synchronize else consumers.logical)}
-    return sorted(unknown.intersection(unready_slots).difference(cluster.settings.slots, consumers.ignored))
+    unknown = {*consumers.physical, *consumers.logical}.difference(cluster.settings.slots, consumers.ignored)
+    return sorted(unknown.intersection(unready_slots).difference(consumers.synchronized))
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:

@@ -34,6 +34,8 @@ class Consumers(NamedTuple):
     """The highest timeline that was claimed while that primary ran. No server has become a primary on it."""
     ignored: Mapping[str, str] = MappingProxyType({})
     """For each such logical slot that `ignore_slots` matches, even a lost one, the member on which it was last used."""
+    synchronized: tuple[str, ...] = ()
+    """Those of `logical` that PostgreSQL synchronizes to the standbys, although no setting names them."""
 
 
 class Status(NamedTuple):

@@ -144,8 +144,7 @@ def _no_candidate_blocker(
         if installed.unreported:  # a restart might not reach them either
             return ("no standby may take over",)
         return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
-    version = max((host.version for host in installed.hosts.values() if isinstance(host, HostReport)), default=0)
-    uncopied = [election.uncopied_slots(cluster, member.unready_slots, version) for member in candidates]
+    uncopied = [election.uncopied_slots(cluster, member.unready_slots) for member in candidates]
     if needs_switchover and uncopied and all(uncopied):
         return (f"the switchover would lose slots that no setting names ({', '.join(uncopied[0])}): list them in `slots`",)
     return ()

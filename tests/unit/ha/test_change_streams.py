@@ -332,3 +332,13 @@ def test_a_promoted_standby_cluster_has_lost_the_slots_that_a_consumer_may_have_
     view = cycle(in_cluster(following, settings=Settings(slots=SLOTS, allow_gaps=allowed)))
     promoted = cycle(view, phase=Phase.PRIMARY, timeline=2)
     assert (stopped(view, ends_with_shutdown=True)[0], created(promoted)) == (lost, list(allowed))
+
+
+@pytest.mark.parametrize(
+    ("is_failover_slot", "permanent", "synchronized"), [(True, SLOTS, ("other",)), (False, SLOTS, ()), (True, {}, ())]
+)
+def test_the_leader_says_which_unknown_slots_postgresql_synchronizes(is_failover_slot, permanent, synchronized):
+    view = member_a(Phase.PRIMARY, "a", slots=permanent)
+    other = replace(FEED, name="other", active=True, failover=is_failover_slot)
+    view = replace(view, server=replace(view.server, version=170000, slots=(other,)))
+    assert gaps.for_status(view).synchronized == synchronized

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.model.documents import cluster_documents
 from pgctl.model.failover import data_assessment, election
 from pgctl.model.failover.data_assessment import DataState
 from pgctl.model.failover.election import Assume, Election, Reason
@@ -161,14 +162,10 @@ def test_no_switchover_waits_for_a_slot_that_no_setting_names(declared, expected
     assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), member(unready_slots=("feed",))) is None
 
 
-@pytest.mark.parametrize(
-    ("version", "permanent", "uncopied"),
-    [(160009, {"plugin": "pgoutput"}, ["feed"]), (170005, {"plugin": "pgoutput"}, []), (170005, {}, ["feed"])],
-)
-def test_beside_a_permanent_logical_slot_postgresql_may_synchronize_an_unknown_one(version, permanent, uncopied):
-    status = Status(END, consumers=Consumers(logical=("feed",)))
-    cluster = LED._replace(status=status, settings=Settings(slots={"own": permanent}))
-    assert election.uncopied_slots(cluster, ("feed",), version) == uncopied
+def test_a_standby_may_yet_get_an_unknown_slot_that_postgresql_synchronizes():
+    written = Status(END, consumers=Consumers(logical=("feed", "plain"), synchronized=("feed",)))
+    cluster = LED._replace(status=cluster_documents.read_status(cluster_documents.write_status(written)))
+    assert election.uncopied_slots(cluster, ("feed", "plain")) == ["plain"]
 
 
 def test_logical_slots_count_after_wal_and_before_priority():
