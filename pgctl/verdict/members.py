@@ -109,7 +109,7 @@ _ACCESS_FIXES = {
 
 
 def split_brain(reading: Reading) -> Iterator[Finding]:
-    """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
+    """Reports a second server that is a primary. Only answers count: a key in the DCS may be a former primary's."""
     names = [answer.name for answer in reading.answers if answer.role == Role.PRIMARY and answer.state == State.RUNNING]
     upgrade = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
     # In a major upgrade, the subscriber of the logical replication runs as a primary on purpose.
@@ -117,7 +117,7 @@ def split_brain(reading: Reading) -> Iterator[Finding]:
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
         yield Finding(
-            f"{' and '.join(names)} accept writes at once",
+            f"{' and '.join(names)} run as primaries at once",
             f"each of their agents reports a running primary, and the leader is {reading.last_leader or 'unknown'}",
             f"keep clients away from {others}, and save what they wrote there. "
             "Its agent stops that primary, unless the cluster is in maintenance mode",

@@ -90,7 +90,7 @@ SENTENCES: dict[str, Condition] = {
     START_AGENT + r"\b(?![ \w]* if it is stopped)": lambda member: not member.agent_answers,
     START_AGENT: _may_seem_lost,
     r"(\w+) accepts? writes": lambda member: member.phase is Phase.PRIMARY,
-    r"(\w+) and \w+ accept writes at once": lambda member: member.phase is Phase.PRIMARY,
+    r"(\w+) and \w+ run as primaries at once": lambda member: member.phase is Phase.PRIMARY,
 }
 """What each sentence says of the member that it names."""
 

@@ -267,7 +267,7 @@ def test_unlogged_tables_are_no_trouble_but_not_lossless():
 def test_two_writable_servers_are_a_problem():
     reading = read(healthy())
     both = tuple(replace(each, role="primary", primary=True) if each.name == "b" else each for each in reading.answers)
-    assert judge.judge(replace(reading, answers=both)).problems[0].problem == "a and b accept writes at once"
+    assert judge.judge(replace(reading, answers=both)).problems[0].problem == "a and b run as primaries at once"
 
 
 HOSTS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
