@@ -159,7 +159,8 @@ def explain_failure(lines: Sequence[str], work_dir: Path) -> str:
     """
     log_path = rf'"({re.escape(str(work_dir))}[^"]*\.log)"'  # as in: Consult the last few lines of "/dir/restore.log"
     if log_files := re.findall(log_path, "".join(lines)):
-        log_lines = (files.read_text(Path(log_files[-1])) or "").splitlines()
+        # The first failure makes pg_upgrade stop its server, so the jobs that run beside it then fail too.
+        log_lines = (files.read_text(Path(log_files[0])) or "").splitlines()
         if errors := [line for line in log_lines if _ERROR_LINE.search(line)]:
             return "\n".join(errors[-_MAX_ERRORS:])
     step_starts = [index for index, line in enumerate(lines) if line.startswith(("Checking", "Performing"))]

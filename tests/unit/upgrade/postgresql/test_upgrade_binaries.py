@@ -185,6 +185,10 @@ def test_of_a_step_that_failed_the_errors_in_its_log_are_told(tmp_path: Path) ->
     log.write_text("pg_restore: creating TABLE t\npg_restore: error: disk full\nCommand was: CREATE\n", encoding="utf-8")
     lines = ("Performing Upgrade", f'Consult the last few lines of "{log}" for', "the probable cause of the failure.")
     assert trial.explain_failure(lines, tmp_path) == "pg_restore: error: disk full"
+    parallel_log = tmp_path / "pg_upgrade_dump_1.log"
+    parallel_log.write_text("pg_restore: error: terminating connection due to administrator command\n", encoding="utf-8")
+    lines += (f'Consult the last few lines of "{parallel_log}" for', "the probable cause of the failure.")
+    assert trial.explain_failure(lines, tmp_path) == "pg_restore: error: disk full"
 
 
 def test_a_server_is_not_copied_where_its_version_is_not_installed(instance: Instance, tmp_path: Path) -> None:
