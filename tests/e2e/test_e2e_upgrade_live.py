@@ -62,12 +62,21 @@ CREATE EVENT TRIGGER log_ddl ON ddl_command_end EXECUTE FUNCTION log_ddl();
 ALTER ROLE postgres SET statement_timeout = 5
 """
 """None of it may hinder pgctl's sessions. Those of the tests set their own timeout."""
+UNLOGGED_SEQUENCES = """
+CREATE UNLOGGED TABLE visits (id serial, number int GENERATED ALWAYS AS IDENTITY); INSERT INTO visits DEFAULT VALUES;
+CREATE UNLOGGED SEQUENCE ticket; SELECT setval('ticket', 40)
+"""
+"""Sequences can be unlogged from version 15 on. A standby that replays their creation may have lost them once promoted."""
+DRAW = "INSERT INTO visits DEFAULT VALUES RETURNING id, number, nextval('ticket')"
 
 
 @pytest.mark.timeout(600)
 def test_the_cluster_returns_to_its_former_version_with_everything_written_since(ready: Cluster, to: int) -> None:
     """A definition that was changed stands in the way until that is taken back. The application notices nothing."""
     leader = ready.wait_leader()
+    has_unlogged_sequences = version(ready, leader) >= 15
+    if has_unlogged_sequences:
+        ready.query(leader, UNLOGGED_SEQUENCES)
     ready.query(leader, APPLICATION)
     with Writer(ready) as writer:
         done = ready.pgctl("upgrade", "--to", str(to), "--force", timeout=280)
@@ -76,6 +85,8 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
         assert json.loads(ready.pgctl("status", "-f", "json").stdout)["writes"]["work"]
         new = ready.wait_leader()
         assert new != leader and (version(ready, new), version(ready, leader)) == (to, former := version(ready, leader))
+        if has_unlogged_sequences:
+            assert ready.query(new, DRAW) == [(2, 2, 41)]
         shown = ready.pgctl("list").stdout
         assert "Subscriber" in shown and f"{leader} keeps PostgreSQL {former}" in shown, shown
         with pytest.raises(psycopg2.Error, match="read-only"):
@@ -104,6 +115,8 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
     assert writer.lost() == ()
     assert ready.leader() == leader and {version(ready, name) for name in ready.names} == {former}
     assert ready.query(leader, "TABLE cache") == []
+    if has_unlogged_sequences:
+        assert ready.query(leader, DRAW) == [(3, 3, 42)]
     assert ready.query(leader, "SELECT tag FROM ddl_log WHERE tag !~ ' TABLE'") == []
     (second,) = set(ready.names) - {leader, new}
     assert ready.log(second).count("change over done") == 2, "it had a copy of either version before that one led"

@@ -14,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgctl.model.server import agent_files
-from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig, StopMode
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files, kept_files, programs, run
@@ -27,6 +27,8 @@ from pgctl.upgrade.postgresql.definitions import Definitions, RecordedSchema
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
 from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
+
+_UNLOGGED_SEQUENCE = "SELECT 1 FROM pg_class WHERE relkind = 'S' AND relpersistence = 'u' LIMIT 1"
 
 
 def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Connect, major: int, until: Instant) -> None:
@@ -99,7 +101,16 @@ def _promoted_without_clients(instance: Instance, conf: ServerConfig, position: 
         options = [f"--{name}={value}" for name, value in _parameters_for_promotion(directory, position).items()]
         try:
             start.start(instance, conf, until, extra=options, recovering=run.ignore)
-            yield sessions.connect_local(instance, until, directory)
+            connect = sessions.connect_local(instance, until, directory)
+            if any(conn.rows(_UNLOGGED_SEQUENCE, None, until) for _, conn in sessions.in_each_database(connect, until)):
+                # The end of recovery resets an unlogged sequence by copying the file of its init fork. Before 17.11 and the
+                # releases of that date, a replayed page may not be written there yet. The sequence is then unreadable, and
+                # neither pg_upgrade nor SQL can mend it. A checkpoint writes the page, and crash recovery copies it again.
+                with connect("") as conn:
+                    conn.rows("CHECKPOINT", None, until)
+                postmasters.stop(instance, StopMode.IMMEDIATE, deadline=until)
+                start.start(instance, conf, until, extra=options, recovering=run.ignore)
+            yield connect
         finally:
             # The server must stop even if the job was cancelled.
             postmasters.stop(replace(instance, cancelled=run.never), deadline=until)
