@@ -104,6 +104,8 @@ def test_the_whole_cluster_goes_back_and_todays_data_is_kept(build, tmp_path):
         assert cluster.query(each, "SELECT to_regclass('later')") == [(None,)]
     cluster.query(name, "INSERT INTO lost VALUES (101)")
     cluster.wait("the former leader has it", lambda: rows(cluster, former) == 101)
+    again = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
+    assert again.returncode == 1 and "was already recovered" in again.stderr and rows(cluster, name) == 101, again
     data = Path(cluster.plan.data_dir(cluster.plan.node(former)))
     (kept,) = data.parent.glob(f"{data.name}.diverged-*")
     assert (kept / "global/pg_control").exists()
@@ -165,6 +167,21 @@ def test_a_second_recovery_follows_the_timeline_that_served_then(archived):
 
 
 @pytest.mark.slow
+def test_a_command_that_is_interrupted_late_and_repeated_recovers_once(archived):
+    cluster, moment = archived
+    (name,) = set(cluster.names) - {cluster.leader()}
+    words = ("recover", "--to", moment, "--force")
+    begun = cluster.begin(*words)
+    assert any("has acquired the leader lock" in line for line in begun.stdout)
+    begun.send_signal(signal.SIGINT)
+    begun.communicate(timeout=60)
+    again = cluster.pgctl(*words, timeout=120)
+    assert again.returncode == 1 and "was already recovered" in again.stderr, again
+    cluster.wait_healthy()
+    assert cluster.leader() == name and rows(cluster, name) == 100
+
+
+@pytest.mark.slow
 def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
     cluster = build(nodes=1, settings=archive.settings(tmp_path / "archive")).start()
     (name,) = cluster.names
@@ -180,6 +197,8 @@ def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
     data = Path(cluster.plan.data_dir(cluster.plan.node(name)))
     assert len(list(data.parent.glob(f"{data.name}.diverged-*"))) == 1
     cluster.query(name, "INSERT INTO lost VALUES (101)")
+    again = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
+    assert again.returncode == 1 and "was already recovered" in again.stderr and rows(cluster, name) == 101, again
     cluster.query(name, "SELECT pg_switch_wal()")
     cluster.wait("it archives on its new timeline", lambda: any((tmp_path / "archive/wal").glob("00000002????????????????")))
 

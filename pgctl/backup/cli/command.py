@@ -15,7 +15,7 @@ from pgctl.backup.cli import follow, plan
 from pgctl.backup.cli.follow import Recovery
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.output import formats, times
+from pgctl.cli.output import formats, prompt, times
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.model.server import outside_links
@@ -56,12 +56,17 @@ def recover(
     and the cluster loses what was written after the recovery target. The former leader keeps that data. With --only the
     member is opened for reading instead, until `pgctl reinit` makes it a standby again.
 
+    A second recovery to the same target loses what was written since the first one. For an hour it is refused with --force
+    or --yes.
+
     The command ends when commits work on the recovered data and the standbys stream, or with --only when the member can be
     read.
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
-    propose = partial(plan.propose, context, cluster, name, plan.parse_target(context, target), only=only, dry_run=dry_run)
+    to = plan.parse_target(context, target)
+    is_asked = not force and not prompt.assumes_yes()
+    propose = partial(plan.propose, context, cluster, name, to, only=only, dry_run=dry_run, is_asked=is_asked)
     if dry_run:
         return consent.dry_run(context.scope(cluster), propose().announcement)
     recovery = consent.obtain_aloud(context, propose, force=force)

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pgctl.backup import operations
-from pgctl.backup.cli import follow
+from pgctl.backup.cli import follow, repetition
 from pgctl.backup.cli.follow import Recovery
 from pgctl.backup.operations import Target
 from pgctl.backup.rules import catalog, served
@@ -63,13 +63,19 @@ def parse_target(context: CommandContext, text: str) -> datetime:
 
 
 def propose(
-    context: CommandContext, scope: str | None, name: str | None, to: datetime, *, only: bool, dry_run: bool
+    context: CommandContext, scope: str | None, name: str | None, to: datetime, *, only: bool, dry_run: bool, is_asked: bool
 ) -> Proposal[Recovery]:
-    """Reads the cluster, chooses the member and the backup, and checks that the recovery is possible. Raises PgctlError."""
+    """Reads the cluster, chooses the member and the backup, and checks that the recovery is possible. Raises PgctlError.
+
+    `is_asked` is false if --force or --yes takes the place of the user's answer.
+    """
     cluster = context.read_cluster(scope)
     reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
     statuses = reading.answers
     acting_leader.require_dcs(cluster, statuses)
+    # An only member that is still recovering is only waited for, which loses nothing more.
+    is_under_way = has_only_leader(cluster) and any(follow.has_recovery_target(status, to) for status in statuses)
+    warnings = () if only or is_under_way else repetition.check(cluster, to, context.clock.wall(), is_asked=is_asked)
     lost = {name for name, member in reading.picture.members.items() if member.source is Source.NONE}
     candidates = select_members(cluster, statuses, name, to, only=only, lost=lost)
     member, recovery_plan = _first_with_backup(context, cluster, candidates, statuses, to)
@@ -99,7 +105,7 @@ def propose(
         _require_other_copy(cluster, status, statuses)
     if dry_run and recovery_plan is not None:
         recovery_plan = check_archive(context, member, to, recovery_plan)
-    announcement = announce(recovery, recovery_plan, status.report.restored_to or "", lost)
+    announcement = announce(recovery, recovery_plan, status.report.restored_to or "", lost)._replace(warnings=warnings)
     if not only:
         announcement = announcement._replace(writes=measured_downtime(cluster.event_history, EventKind.SWITCHOVER))
     if not recovery.is_on_leader:

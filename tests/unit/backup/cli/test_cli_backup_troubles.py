@@ -8,6 +8,7 @@ import pytest
 from pgctl.backup import repository
 from pgctl.backup.repository import HostCheck
 from pgctl.backup.rules.catalog import Backup, BackupList, write_backups
+from pgctl.model.event_history.events import stamp
 from pgctl.model.features import backups
 from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.model.values import merge
@@ -276,3 +277,65 @@ def test_enabling_the_backups_again_changes_only_what_differs(prod, is_in_use, o
 def test_a_program_gets_one_document_that_tells_of_the_change(prod, script):
     script.prepare(prod)
     assert json.loads(run_command(prod, f"{script.words} -f json").stdout)["changed"] is True
+
+
+# --- the same recovery again --------------------------------------------------------------------------------------------
+
+PROMOTED = {"what": "failover", "member": "a", "restored_to": TO}
+RESTORED = {"what": "recover", "member": "a", "rule": "restored.30", "why": f"to {TO}"}
+RESTORED_ALONE = {**RESTORED, "rule": "lead.82"}
+REPEATS = "prod was already recovered to 2020-01-0"
+
+
+def happened(prod, *events, ago=60):
+    """The event history has these events, a second apart."""
+    start = Run().clock.wall() - ago
+    stamped = [{**event, "at": stamp(start + number)} for number, event in enumerate(events)]
+    prod.put("events", {"seen": {"leader": "a"}, "events": stamped})
+
+
+@pytest.mark.parametrize("option", ["--force", "--yes", "--force --dry-run"])
+@pytest.mark.parametrize(
+    ("prepare", "events"),
+    [
+        (given(), [RESTORED, PROMOTED]),
+        (given(), [{**PROMOTED, "restored_to": "2020-01-02T01:00:00+01:00"}]),
+        (given(), [{**PROMOTED, "member": "c"}, {"what": "switchover", "member": "a"}]),
+        (given(), [RESTORED]),  # the promotion has not ended yet
+        (given(is_alone), [RESTORED_ALONE, {"what": "promotion", "member": "a"}]),
+    ],
+)
+def test_a_recovery_that_has_just_ended_is_not_repeated_unasked(prod, prepare, events, option):
+    prepare(prod)
+    happened(prod, *events)
+    run = run_command(prod, f"{RECOVER} {option} -f json")
+    assert (run.code, json.loads(run.stdout)["changed"], prod.recovered) == (1, False, []), run
+    assert REPEATS in run.stderr and "answer the question" in run.stderr, run
+
+
+@pytest.mark.parametrize(("option", "ago"), [("", 60), ("--force", 3700), ("--yes", 86400)])
+def test_a_recovery_is_repeated_with_a_warning_after_an_answer_or_an_hour(prod, option, ago):
+    given()(prod)
+    happened(prod, RESTORED, PROMOTED, ago=ago)
+    run = run_command(prod, f"{RECOVER} -m b {option}")
+    assert (run.code, prod.recovered, run.questions) == (0, ["b"], 0 if option else 1), run
+    assert REPEATS in run.stderr and "written since the first one" in run.stderr, run
+
+
+@pytest.mark.parametrize(
+    ("options", "events"),
+    [
+        ("--only", [PROMOTED]),
+        ("", [PROMOTED, {**PROMOTED, "restored_to": "2019-01-01T00:00:00+00:00"}]),  # that went back too far
+        ("", [{**PROMOTED, "failed": "no room"}]),
+        ("", [{**RESTORED_ALONE, "failed": "no room"}]),
+        ("", [{**RESTORED, "member": "c"}]),  # with --only
+        ("", [RESTORED, {"what": "reinitialize", "member": "a", "restored_to": TO}]),
+        ("", [RESTORED, {"what": "switchover", "member": "a"}]),
+    ],
+)
+def test_what_repeats_no_recovery_of_the_cluster_is_not_held_up(prod, options, events):
+    given()(prod)
+    happened(prod, *events)
+    run = run_command(prod, f"{RECOVER} -m b --force {options}")
+    assert (run.code, prod.recovered) == (0, ["b"]) and REPEATS not in run.stderr, run

@@ -159,4 +159,4 @@ def test_a_repetition_does_not_wait_for_a_server_that_maintenance_mode_keeps_sto
     monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (stopped,))
     paused = THREE._replace(settings=THREE.settings._replace(pause=True))
     with pytest.raises(PgctlError, match="stays so in maintenance mode"):
-        plan.propose(Mock(read_cluster=lambda _: paused), None, "b", TO, only=True, dry_run=False)
+        plan.propose(Mock(read_cluster=lambda _: paused), None, "b", TO, only=True, dry_run=False, is_asked=True)
