@@ -62,16 +62,18 @@ _INDEX_ROOTS = f"""SELECT c.oid, c.tableoid, c.oid, i.indcollation::oid[], conca
   WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND c.relname !~ '_cc(new|old)[0-9]*$' AND {IS_USER_RELATION}"""
 """An index whose name ends like that is left of a REINDEX CONCURRENTLY."""
 _COLUMN_NAME = f"quote_ident(a.attname) || ' of ' || {QUALIFIED_NAME}"
-_COLUMN_ROOTS = f"""SELECT {_COLUMN_NAME}, 'pg_attrdef'::regclass::oid, f.oid, ARRAY[a.attcollation],
+_COLUMNS = f"""SELECT {_COLUMN_NAME}, 'pg_attrdef'::regclass::oid, f.oid, ARRAY[a.attcollation],
     concat_ws(' ', pg_get_expr(f.adbin, f.adrelid), CASE WHEN t.typname ~ '^_?ts(vector|query)$' THEN 'to_tsvector(' END)
   FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum, a.attgenerated) = (a.attrelid, a.attnum, 's')
-  WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND {IS_USER_RELATION}
-    AND (f.oid IS NOT NULL OR t.typname ~ '^_?ts(vector|query)$')
+  WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND {IS_USER_RELATION}"""
+_COLUMN_ROOTS = f"""{_COLUMNS} AND (f.oid IS NOT NULL OR t.typname ~ '^_?ts(vector|query)$')
   UNION ALL SELECT 'the partition key of ' || {QUALIFIED_NAME}, c.tableoid, c.oid, partcollation::oid[],
     pg_get_partkeydef(c.oid) FROM pg_class c JOIN pg_partitioned_table ON partrelid = c.oid"""
 """The stored generated columns, the columns of text search, which the application has filled by those functions, and the
 partition keys, by which each row has got its partition."""
+_COMPARED_COLUMN_ROOTS = f"{_COLUMNS} AND f.oid IS NOT NULL AND c.relpersistence = 'p' AND t.oid <> 'tsvector'::regtype"
+"""The generated columns that a live upgrade compares (`postgresql/rows.py`). Its subscriber computes them itself."""
 
 
 def _using(roots: str, former: int, to: int) -> str:
@@ -93,7 +95,16 @@ def indexes_query(former: int, to: int) -> str:
 
 def columns_query(former: int, to: int) -> str:
     """Returns the query for each column whose stored values the new version would compute differently."""
-    return f"SELECT DISTINCT name, '' FROM ({_using(_COLUMN_ROOTS, former, to)}) columns ORDER BY 1"
+    return _columns_using(_COLUMN_ROOTS, former, to)
+
+
+def compared_columns_query(former: int, to: int) -> str:
+    """Returns the query for each generated column by which the rows of the two versions may differ in a live upgrade."""
+    return _columns_using(_COMPARED_COLUMN_ROOTS, former, to)
+
+
+def _columns_using(roots: str, former: int, to: int) -> str:
+    return f"SELECT DISTINCT name, '' FROM ({_using(roots, former, to)}) columns ORDER BY 1"
 
 
 def invalidation(former: int, to: int) -> str:

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.upgrade import changed_functions
+from pgctl.upgrade.postgresql import rows
 from tests.contract.logical_servers import open_on
 from tests.contract.pg_fixtures import member, soon
 
@@ -16,7 +17,7 @@ CREATE FUNCTION words(text) RETURNS tsvector IMMUTABLE LANGUAGE sql AS $$SELECT 
 CREATE FUNCTION all_words(text) RETURNS tsvector IMMUTABLE LANGUAGE plpgsql AS $$BEGIN RETURN public.words($1); END$$;
 CREATE FUNCTION plain(text) RETURNS text IMMUTABLE LANGUAGE sql AS $$SELECT public.unaccent('public.unaccent', $1)$$;
 CREATE TABLE docs (id int PRIMARY KEY, body text, filled tsvector, twice int GENERATED ALWAYS AS (id * 2) STORED,
-  bare text GENERATED ALWAYS AS (plain(body)) STORED);
+  bare text GENERATED ALWAYS AS (plain(body)) STORED, made tsvector GENERATED ALWAYS AS (words(body)) STORED);
 CREATE INDEX direct ON docs USING gin (to_tsvector('english', body));
 CREATE INDEX nested ON docs USING gin (all_words(body));
 CREATE INDEX partial ON docs (id) WHERE to_tsvector('english', body) @@ 'added';
@@ -45,7 +46,9 @@ def test_only_what_the_versions_change_is_found_and_kept_from_queries(tmp_path: 
 
         conn.rows(SCHEMA, None, soon())
         assert names(changed_functions.indexes_query(15, 17)) == ["direct", "nested", "partial", "unaccented"]
-        assert names(changed_functions.columns_query(15, 17)) == ["bare of docs", "filled of docs"]
+        assert names(changed_functions.columns_query(15, 17)) == ["bare of docs", "filled of docs", "made of docs"]
+        assert names(changed_functions.compared_columns_query(15, 17)) == ["bare of docs"]
+        assert [table.generated_columns for table in rows.relations(conn, soon())] == ["twice, bare"]
         conn.rows(changed_functions.invalidation(15, 19), None, soon())
         assert names(changed_functions.invalidated_query(19)) == ["unaccented", "direct", "nested", "partial"]
         conn.rows("REINDEX INDEX CONCURRENTLY public.direct", None, soon())
@@ -54,4 +57,6 @@ def test_only_what_the_versions_change_is_found_and_kept_from_queries(tmp_path: 
         assert names(changed_functions.indexes_query(13, 14)) == ["no_digits", "yearly"]
         assert names(changed_functions.indexes_query(14, 19)) == ["overdue"]
         assert names(changed_functions.columns_query(15, 17)) == ["squared of things"]
+        assert names(changed_functions.compared_columns_query(15, 17)) == ["squared of things"]
+        assert names(changed_functions.compared_columns_query(17, 19)) == []
         assert names(changed_functions.columns_query(17, 19)) == ["the partition key of names"]

@@ -106,6 +106,7 @@ def queries(running: int, to: int) -> dict[str, str]:
     return QUERIES | {
         "outdated-indexes": changed_functions.indexes_query(running, to),
         "outdated-values": changed_functions.columns_query(running, to),
+        "diverging-values": changed_functions.compared_columns_query(running, to),
     }
 
 

@@ -180,6 +180,13 @@ CHECKS = (
         databases.outdated_values,
     ),
     Check(
+        "stored-values",
+        _WARNING,
+        Method.LIVE,
+        "If a row written meanwhile gets another value, the upgrade or its rollback is given up. --in-place avoids that.",
+        databases.diverging_values,
+    ),
+    Check(
         "programs-apart",
         _WARNING,
         Method.BOTH,

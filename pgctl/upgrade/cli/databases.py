@@ -240,6 +240,17 @@ def outdated_values(reading: Reading) -> Iterator[Finding]:
             )
 
 
+def diverging_values(reading: Reading) -> Iterator[Finding]:
+    """Reports the generated columns that may fail the comparison of rows. Only the values written meanwhile decide that."""
+    for database in reading.databases:
+        if rows := database.rows("diverging-values"):
+            yield Finding(
+                f"{database.name} has generated columns that may get other values in PostgreSQL {reading.to}",
+                show_names([row.name for row in rows]),
+                "upgrade with --in-place, or do not insert or update rows of these tables during the upgrade",
+            )
+
+
 def dropped_slots(reading: Reading) -> Iterator[Finding]:
     """Reports logical slots that pg_upgrade would carry over, and that the agents would then drop."""
     if reading.running // 10000 < KEEPS_REPLICATION_SINCE:

@@ -94,11 +94,12 @@ class Comparison:
         if unverified:
             meter.begin("comparing", tables=len(unverified), size=sum(relation.bytes for _, relation, _ in unverified))
         seconds = {}
-        for database, relation, stamp in unverified:
+        for candidate in unverified:
+            database, relation, stamp = candidate
             started_at = self.clock.now()
             if relation.is_view:
-                self._compare_at_rest(database, relation, deadline())
-            if relation.is_view or self.compare_table(database, relation, deadline(), meter):
+                self._compare_at_rest(candidate, deadline())
+            if relation.is_view or self.compare_table(candidate, deadline(), meter):
                 self._equal_at[database, relation.name] = stamp
             if relation.is_view or relation.bytes > _SMALL_TABLE_BYTES:
                 seconds[f"{relation.name} of {database}"] = self.clock.now() - started_at
@@ -107,15 +108,16 @@ class Comparison:
 
     def compare_after_writes_stop(self, until: Instant) -> None:
         """Does the same once the subscriber has all changes, and there are no more. Raises Difference, and ServerError."""
-        for database, relation, stamp in self.unverified(until):
-            self._compare_at_rest(database, relation, until)
-            self._equal_at[database, relation.name] = stamp
+        for candidate in self.unverified(until):
+            self._compare_at_rest(candidate, until)
+            self._equal_at[candidate.key] = candidate.stamp
 
-    def compare_table(self, database: str, table: Relation, until: Instant, meter: Meter | None = None) -> bool:
+    def compare_table(self, candidate: Unverified, until: Instant, meter: Meter | None = None) -> bool:
         """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError.
 
         A `meter` is given if the handover waits for the result. It is told why that takes long.
         """
+        database, table, _ = candidate
         is_small = table.bytes <= _SMALL_TABLE_BYTES
         if is_small and self._has_same_digest(database, table, until):
             return True
@@ -126,7 +128,7 @@ class Comparison:
                 self.serving[database], self.following[database], table, catch_up, next(holds), until
             )
             if is_equal is False:
-                raise _rows_differ(database, table)
+                raise _rows_differ(candidate)
             if is_equal or is_small:
                 return bool(is_equal)
             if self.clock.now() + _RETRY_INTERVAL > until:
@@ -136,11 +138,12 @@ class Comparison:
                 meter.note_wait(f"waiting until no long transaction writes to {table.name} of {database}")
             self.clock.sleep(_RETRY_INTERVAL)
 
-    def _compare_at_rest(self, database: str, relation: Relation, until: Instant) -> None:
+    def _compare_at_rest(self, candidate: Unverified, until: Instant) -> None:
+        database, relation, _ = candidate
         if self._has_same_digest(database, relation, until):
             return
         if not relation.is_view:
-            raise _rows_differ(database, relation)
+            raise _rows_differ(candidate)
         try:
             rows.copy_view(self.serving[database], self.following[database], relation, until)
         except ServerError as error:
@@ -168,6 +171,15 @@ def require_no_unreplicated_objects(
     sessions.require_no_objects(_UNREPLICATED_KINDS, serving, until, "which would be lost", seconds=prepared_for)
 
 
-def _rows_differ(database: str, table: Relation) -> Difference:
-    hint = "ALTER COLUMN TYPE is not replicated, and in a table without a key the wrong row may be updated."
-    return Difference("the rows of the two versions differ", detail=f"in {table.name} of {database}", hint=hint)
+def _rows_differ(candidate: Unverified) -> Difference:
+    """Returns the error for a table whose rows differ. Its hint names the causes that this table can have."""
+    database, table, stamp = candidate
+    causes = []
+    if table.generated_columns:
+        causes.append(
+            f"Each version computes the generated columns ({table.generated_columns}) itself, and may get other values. "
+            "An upgrade with --in-place keeps the stored ones."
+        )
+    if stamp.is_altered or stamp.ambiguous_changes or not causes:
+        causes.append("ALTER COLUMN TYPE is not replicated, and in a table without a key the wrong row may be updated.")
+    return Difference("the rows of the two versions differ", detail=f"in {table.name} of {database}", hint=" ".join(causes))

@@ -194,7 +194,7 @@ class DifferenceWatch:
                     started_at = clock.now()
                     missing = ""
                     try:
-                        if not servers.compare_table(table.database, table.relation, instance.after(_COMPARE_WITHIN)):
+                        if not servers.compare_table(table, instance.after(_COMPARE_WITHIN)):
                             continue
                     except Difference as difference:
                         missing = _describe(difference)

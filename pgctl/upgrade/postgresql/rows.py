@@ -29,7 +29,9 @@ _RELATIONS = f"""
 SELECT {QUALIFIED_NAME}, c.relkind = 'm', pg_table_size(c.oid), (
   SELECT coalesce(string_agg(format(CASE atttypid WHEN 'pg_lsn'::regtype THEN $$t.%I - '0/0'$$ ELSE 't.%I' END, attname),
     ', ' ORDER BY attnum), '') FROM pg_attribute
-  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND (attgenerated = '' OR atttypid <> 'tsvector'::regtype))
+  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND (attgenerated = '' OR atttypid <> 'tsvector'::regtype)), (
+  SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+  WHERE attrelid = c.oid AND NOT attisdropped AND attgenerated <> '' AND atttypid <> 'tsvector'::regtype)
 FROM pg_class c WHERE {_IS_COMPARED} ORDER BY c.oid"""
 """Returns the fields of `Relation`. A generated tsvector is left out: each version computes it for its own text search.
 
@@ -82,6 +84,8 @@ class Relation(NamedTuple):
     bytes: int
     columns: str
     """The columns that are compared, as a list for SQL in which the relation is called `t`."""
+    generated_columns: str | None = None
+    """The names of those among them that each server computes itself, as a list for a message."""
 
 
 class Stamp(NamedTuple):

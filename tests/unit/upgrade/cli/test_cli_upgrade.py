@@ -131,6 +131,7 @@ def test_nothing_is_in_the_way() -> None:
             Method.LIVE,
             "-p max_logical_replication_workers=1",
         ),
+        (shop("diverging-values", Row("factor of public.loans")), "stored-values", "warning", Method.LIVE, "--in-place"),
         (shop("large-object", Row("3")), "large-object", "error", Method.LIVE, "bytea"),
         (shop("unlogged", Row("public.t")), "unlogged", "warning", Method.LIVE, "ALTER TABLE public.t SET LOGGED"),
         (shop("prepared-transaction", Row("it's")), "prepared-transaction", "error", Method.BOTH, "ROLLBACK PREPARED $$it"),

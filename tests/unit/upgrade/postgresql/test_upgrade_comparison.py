@@ -4,11 +4,13 @@ import pytest
 
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.postgresql import rows
-from pgctl.upgrade.postgresql.comparison import Comparison
+from pgctl.upgrade.postgresql.comparison import Comparison, Unverified
 from pgctl.upgrade.postgresql.meter import Meter
+from pgctl.upgrade.postgresql.sessions import Difference
 from tests.unit.agent.fakes import FakeClock
 
-JOBS = rows.Relation("public.jobs", is_view=False, bytes=2**30, columns="t.id")
+UNTOUCHED = rows.Stamp(1, is_altered=False, ambiguous_changes="")
+JOBS = Unverified("shop", rows.Relation("public.jobs", is_view=False, bytes=2**30, columns="t.id"), UNTOUCHED)
 
 
 @pytest.fixture
@@ -31,12 +33,30 @@ def comparison(clock):
 def test_a_handover_names_the_table_and_then_holds_its_writers_longer(holds):
     clock = FakeClock()
     reports = []
-    assert comparison(clock).compare_table("shop", JOBS, clock.now() + 60, Meter(clock, reports.append))
+    assert comparison(clock).compare_table(JOBS, clock.now() + 60, Meter(clock, reports.append))
     assert holds == [0.5, 0.5, 2.5] and "writes to public.jobs of shop" in str(reports[0])
 
 
 def test_a_comparison_that_nobody_waits_for_never_holds_them_longer(holds):
     clock = FakeClock()
     with pytest.raises(ServerError, match="could not be compared"):
-        comparison(clock).compare_table("shop", JOBS, clock.now() + 60)
+        comparison(clock).compare_table(JOBS, clock.now() + 60)
     assert set(holds) == {0.5}
+
+
+@pytest.mark.parametrize(
+    ("generated", "stamp", "causes"),
+    [
+        (None, UNTOUCHED, ["ALTER COLUMN TYPE"]),
+        ("factor", UNTOUCHED, ["generated columns (factor)"]),
+        ("factor", UNTOUCHED._replace(is_altered=True), ["generated columns (factor)", "ALTER COLUMN TYPE"]),
+        ("factor", UNTOUCHED._replace(ambiguous_changes="3"), ["generated columns (factor)", "ALTER COLUMN TYPE"]),
+    ],
+)
+def test_rows_that_differ_get_the_causes_that_their_table_can_have(monkeypatch, generated, stamp, causes):
+    monkeypatch.setattr(rows, "compare_at_matching_points", lambda *_: False)
+    clock = FakeClock()
+    table = Unverified("shop", JOBS.relation._replace(generated_columns=generated), stamp)
+    with pytest.raises(Difference) as caught:
+        comparison(clock).compare_table(table, clock.now() + 60)
+    assert [cause for cause in ("generated columns (factor)", "ALTER COLUMN TYPE") if cause in caught.value.hint] == causes
