@@ -257,10 +257,19 @@ def succeeds_when_sound(record: Record) -> Seen:
             yield f"{ran} waits for {ran.idle:.1f} s with nothing done, and exits with {ran.code}: {runs.last_words(ran)}"
         elif ran.code and runs.follows_boot(record, ran):
             continue
+        elif ran.code and _repeats_recovery_unasked(record, ran) and not ran.requests:
+            yield HELD
         elif ran.code and all(_is_possible(ran, each) for each in sights):
             yield f"{ran} exits with {ran.code}: {runs.last_words(ran)}"
         else:
             yield HELD
+
+
+def _repeats_recovery_unasked(record: Record, ran: Ran) -> bool:
+    """Returns whether an earlier run of the same words has requested this recovery, and nobody is asked for the second."""
+    is_unasked = ran.procedure == "recover" and "--only" not in ran.words and bool({"--force", "--yes"} & {*ran.words})
+    earlier = (each for each in runs.events(record, Ran) if each.words == ran.words and each.began < ran.began)
+    return is_unasked and "was already recovered" in ran.output and any(each.requests for each in earlier)
 
 
 def _has_lasting_fault(sight: Sight) -> bool:
