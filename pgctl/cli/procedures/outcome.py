@@ -47,12 +47,17 @@ class ServiceResult(NamedTuple):
 
 
 def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> bool:
-    """Waits until the cluster serves, and returns whether that was seen. If not, the command's outcome is unknown."""
+    """Waits until the cluster serves, and returns whether that was seen. If not, it concludes `unconfirmed`."""
     missing = await_service(context, before, started)
     if missing is not None:
         context.warn(f"the command stopped waiting for its result: {missing}. `pgctl status` says more.")
-        context.outbox.conclude(Outcome.UNKNOWN)
+        context.outbox.conclude(unconfirmed(context))
     return missing is None
+
+
+def unconfirmed(context: CommandContext) -> Outcome:
+    """Returns the outcome of a wait for service that has run out. It is open only if the command has changed something."""
+    return Outcome.FAILED if context.outbox.has_changed is False else Outcome.UNKNOWN
 
 
 def await_service(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> str | None:

@@ -51,6 +51,13 @@ def test_a_standby_that_does_not_come_back_is_no_success(prod, impatient):
     assert result.exit_code == 3 and "b does not stream" in result.stderr
 
 
+def test_a_run_that_has_requested_nothing_leaves_no_outcome_open(prod, impatient, while_waiting):
+    prod.member("b", state="restarting")
+    while_waiting(lambda: prod.member("b", replication_state=None))
+    result = prod.run("restart", "--pending", "--force")
+    assert result.exit_code == 1 and "b does not stream" in result.stderr
+
+
 def test_a_new_problem_that_needs_a_person_is_named_and_not_waited_for(prod, while_waiting):
     lost_slot = {"problems": ["logical slot feed is lost"], "problem_kinds": ["lost slot"]}
     on_request(prod, "b", "/restart", lambda: prod.member("a", "primary", pgctl=lost_slot))

@@ -258,7 +258,7 @@ class FleetRestart:
         if why_not_serving is not None:
             detail = f"the command stopped waiting for its result: {why_not_serving}"
             why_stop = f"{scope} is not known to serve as before"
-            return ClusterResult(scope, Outcome.UNKNOWN, detail, members=results, why_stop=why_stop)
+            return ClusterResult(scope, outcome.unconfirmed(context), detail, members=results, why_stop=why_stop)
         return _summarize_members(scope, results, why_stop)
 
     # --- whether a cluster may be restarted ---
