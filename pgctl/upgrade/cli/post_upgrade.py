@@ -53,7 +53,7 @@ def run(
     connect = read.leader_connector(cluster, login)
     try:
         with connect("postgres") as session:
-            databases = [str(row[0]) for row in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
+            databases = _list_databases(context, session)
             ((major,),) = session.run(_VERSION, context.budget(_QUERY_TIMEOUT)).rows
         if cluster.upgrade.method == IN_PLACE:  # a live upgrade has done that before its handover
             for database in databases:
@@ -77,11 +77,13 @@ def databases_with_invalid_indexes(context: CommandContext, cluster: Cluster, lo
     connect = read.leader_connector(cluster, login)
     query = changed_functions.invalidated_query(cluster.upgrade.to)
 
-    def rows(database: str, sql: str) -> Sequence[Sequence[object]]:
+    def has_invalid_indexes(database: str) -> bool:
         with connect(database) as session:
-            return session.run(sql, context.budget(_QUERY_TIMEOUT)).rows
+            return bool(session.run(query, context.budget(_QUERY_TIMEOUT)).rows)
 
-    return [str(name) for (name,) in rows("postgres", _DATABASES) if rows(str(name), query)]
+    with connect("postgres") as session:
+        databases = _list_databases(context, session)
+    return [database for database in databases if has_invalid_indexes(database)]
 
 
 def rebuild_remaining_indexes(context: CommandContext, cluster: Cluster, login: Login, databases: Sequence[str]) -> None:
@@ -92,6 +94,10 @@ def rebuild_remaining_indexes(context: CommandContext, cluster: Cluster, login: 
     if remaining := databases_with_invalid_indexes(context, cluster, login):
         raise ChangeFailed(f"indexes stay invalid in {show_list(remaining)}", hint="Remove the cause, and try again.")
     context.print_message(f"The indexes are rebuilt. If the first run has not gathered {STATISTICS}, run {ANALYZE_COMMAND}.")
+
+
+def _list_databases(context: CommandContext, session: Session) -> list[str]:
+    return [str(name) for (name,) in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
 
 
 def _analyze_in_stages(
