@@ -3,7 +3,7 @@
 The handover uses it, and so does the subscriber's agent (`difference_watch`).
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle
@@ -99,7 +99,7 @@ class Comparison:
             started_at = self.clock.now()
             if relation.is_view:
                 self._compare_at_rest(candidate, deadline())
-            if relation.is_view or self.compare_table(candidate, deadline(), meter):
+            if relation.is_view or self.compare_table(candidate, deadline(), holds=_HOLDS_FOR_HANDOVER, meter=meter):
                 self._equal_at[database, relation.name] = stamp
             if relation.is_view or relation.bytes > _SMALL_TABLE_BYTES:
                 seconds[f"{relation.name} of {database}"] = self.clock.now() - started_at
@@ -112,20 +112,23 @@ class Comparison:
             self._compare_at_rest(candidate, until)
             self._equal_at[candidate.key] = candidate.stamp
 
-    def compare_table(self, candidate: Unverified, until: Instant, meter: Meter | None = None) -> bool:
+    def compare_table(
+        self, candidate: Unverified, until: Instant, *, holds: Sequence[float] = (_SHORT_HOLD,), meter: Meter | None = None
+    ) -> bool:
         """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError.
 
-        A `meter` is given if the handover waits for the result. It is told why that takes long.
+        `holds` has the seconds for which each attempt in turn may hold the table's writers. `meter` is told why the
+        comparison takes long.
         """
         database, table, _ = candidate
         is_small = table.bytes <= _SMALL_TABLE_BYTES
         if is_small and self._has_same_digest(database, table, until):
             return True
         catch_up = partial(self._catch_up, database, until)
-        holds = cycle(_HOLDS_FOR_HANDOVER if meter else (_SHORT_HOLD,))
+        repeated_holds = cycle(holds)
         while True:
             is_equal = rows.compare_at_matching_points(
-                self.serving[database], self.following[database], table, catch_up, next(holds), until
+                self.serving[database], self.following[database], table, catch_up, next(repeated_holds), until
             )
             if is_equal is False:
                 raise _rows_differ(candidate)

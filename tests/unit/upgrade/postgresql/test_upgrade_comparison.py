@@ -30,11 +30,12 @@ def comparison(clock):
     return Comparison(clock, {"shop": None}, {"shop": None}, None)
 
 
-def test_a_handover_names_the_table_and_then_holds_its_writers_longer(holds):
+def test_a_handover_names_the_table_and_then_holds_its_writers_longer(holds, monkeypatch):
+    monkeypatch.setattr(Comparison, "unverified", lambda *_: [JOBS])
     clock = FakeClock()
     reports = []
-    assert comparison(clock).compare_table(JOBS, clock.now() + 60, Meter(clock, reports.append))
-    assert holds == [0.5, 0.5, 2.5] and "writes to public.jobs of shop" in str(reports[0])
+    comparison(clock).compare_while_writable(lambda: clock.now() + 60, Meter(clock, reports.append))
+    assert holds == [0.5, 0.5, 2.5] and "writes to public.jobs of shop" in str(reports[1])
 
 
 def test_a_comparison_that_nobody_waits_for_never_holds_them_longer(holds):
