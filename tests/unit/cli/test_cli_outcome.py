@@ -84,7 +84,7 @@ def test_a_clone_must_stream_unless_it_is_meant_not_to(prod, impatient, tags, co
 def test_start_is_no_success_while_the_primary_is_down(prod, impatient):
     prod.member("a", "primary", state="crashed")
     result = prod.run("start")
-    assert result.exit_code == 3 and "the server of a does not serve" in result.stderr
+    assert result.exit_code == 1 and "the server of a does not serve" in result.stderr
 
 
 @pytest.mark.parametrize(("is_repaired", "code", "said"), [(True, 0, "started by its agent"), (False, 1, "has diverged")])
