@@ -137,8 +137,8 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
     started: Results
 
     def precondition(self, seen: Observation) -> Wait | None:
-        # Any server of a standby cluster may become the leader.
-        needs_election = seen.keys.settings.standby_cluster is not None or membership.has_no_primary_to_start(seen.keys)
+        may_any_member_lead = seen.keys.settings.standby_cluster is not None and bool(seen.keys.members)
+        needs_election = may_any_member_lead or membership.has_no_primary_to_start(seen.keys)
         if needs_election or membership.is_leading(seen.keys.leader_member):
             return None
         if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT, blames=True), Wait):

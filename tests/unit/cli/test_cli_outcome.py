@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from pgctl.cli.operations import stop_and_start
 from pgctl.cli.operations.switchover import switchover_course
 from pgctl.cli.procedures import outcome
 from pgctl.primitives.clock import SystemClock
@@ -116,6 +117,17 @@ def test_start_lets_the_agents_elect_a_primary_if_the_last_one_is_a_standby_by_n
     assert "and lets the agents elect a primary" in " ".join(prod.run("status").stdout.split())
     result = prod.run("start")
     assert result.exit_code == 0 and prod.get("config") == {}, result.stderr
+
+
+def test_start_leaves_a_standby_cluster_paused_while_no_member_could_lead(prod, monkeypatch):
+    monkeypatch.setattr(stop_and_start, "DEFAULT_TIMEOUT", 0.0)
+    prod.put("config", {"pause": True, "standby_cluster": {"host": "remote"}})
+    prod.put("status", {"retain_slots": ["a"]})
+    for key in ("leader", "members/a", "members/b", "members/c"):
+        prod.store.delete(key, budget=BUDGET)
+    result = prod.run("start")
+    assert result.exit_code == 1 and "stays in maintenance mode" in result.stderr
+    assert "pgctl start" not in prod.run("status").stdout
 
 
 def test_start_leaves_a_primary_alone_that_is_still_starting(prod):
