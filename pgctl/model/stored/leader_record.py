@@ -70,10 +70,12 @@ class LeaderRecord(NamedTuple):
 
 
 def checksum(cluster: Cluster, leader: str) -> str:
-    """Returns a value that changes with everything in the DCS that decides who may lead after `leader`."""
-    return _hash(
-        (cluster.scope, cluster.initialize, leader, cluster.failsafe, cluster.sync, cluster.timeline_claim, cluster.config)
-    )
+    """Returns a value that changes with everything in the DCS that decides who may lead after `leader`.
+
+    It is stored, and members compare theirs. So every release must compute the same one.
+    """
+    claim = (cluster.timeline_claim.timeline, cluster.timeline_claim.member)
+    return _hash((cluster.scope, cluster.initialize, leader, cluster.failsafe, cluster.sync, claim, cluster.config))
 
 
 def _hash(value: object) -> str:
