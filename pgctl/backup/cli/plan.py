@@ -90,6 +90,11 @@ def propose(
             f"{member.name} has these data, but its server is stopped, and stays so in maintenance mode",
             hint=f"Run `pgctl restart {cluster.scope} {member.name}`, and then this command again.",
         )
+    if is_under_way and not is_resumed:
+        raise RequestRefused(
+            f"the recovery of {member.name} to this target has just ended, so nothing was changed",
+            hint=f"`pgctl history {cluster.scope}` shows its result.",
+        )
     if is_resumed:
         recovery_plan = None
     elif recovery_plan is None:  # it had these data a moment ago

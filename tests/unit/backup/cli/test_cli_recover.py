@@ -160,3 +160,15 @@ def test_a_repetition_does_not_wait_for_a_server_that_maintenance_mode_keeps_sto
     paused = THREE._replace(settings=THREE.settings._replace(pause=True))
     with pytest.raises(PgctlError, match="stays so in maintenance mode"):
         plan.propose(Mock(read_cluster=lambda _: paused), None, "b", TO, only=True, dry_run=False, is_asked=True)
+
+
+def test_a_repetition_begins_no_recovery_if_the_first_one_ends_between_two_questions(monkeypatch):
+    recovering = PeerStatus("a", False, report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
+    monkeypatch.setattr(plan.survey, "ask_members", lambda *_, **__: Mock(answers=(recovering,), picture=Mock(members={})))
+    monkeypatch.setattr(plan, "select_members", lambda *_, **__: ())
+    monkeypatch.setattr(plan, "_first_with_backup", lambda *_: (member("a"), None))
+    monkeypatch.setattr(plan.member_operations, "explain", lambda *_: (NO_EXPLANATION,))
+    monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (PeerStatus("a", True, state="running"),))
+    context = Mock(read_cluster=lambda _: cluster(member("a")))
+    with pytest.raises(PgctlError, match="has just ended"):
+        plan.propose(context, None, None, TO, only=False, dry_run=False, is_asked=False)
