@@ -268,7 +268,9 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
     # The last sign is a standby that is not known to have lost its stream.
     known_members = (member for member in reading.picture.members.values() if member.source is not Source.NONE)
     may_stream = any(member.streams is not False for member in known_members)
-    leader_was_not_asked = cluster is None and last_leader is None
+    sees_lock = any(answer.report.cluster_unlocked is False for answer in answers)
+    has_no_address = last_leader is None or (sees_lock and not last_leader.member.conn_url)
+    leader_was_not_asked = cluster is None and has_no_address
     return "a standby may still stream from it" if may_stream and (settings.pause or leader_was_not_asked) else None
 
 
