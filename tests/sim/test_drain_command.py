@@ -29,3 +29,12 @@ def test_a_standby_that_cascades_from_the_member_keeps_its_stream():
 def test_it_is_refused_if_that_standby_runs_patroni():
     refused, *_ = drain("b", tags=(("c", "replicatefrom", "b"),), patroni=(("c", "4.1.0"),))
     assert (refused.code, refused.dry_run.code) == (1, 1) and "Patroni would keep c streaming from it" in refused.output
+
+
+def test_it_is_refused_if_a_standby_without_its_agent_cascades_from_the_member():
+    plan = busy_plan(Act(30, "pgctl drain MEMBER", "b", 12.0, pause=4.0), first="a", after=0.0)
+    shape = {"members": tuple("abcd"), "tags": (("d", "replicatefrom", "b"),), "lasting": (Act(0.0, "kill agent", "d"),)}
+    outcome = run(2, replace(plan, **shape))
+    assert not outcome.violations, shorter(outcome)
+    refused, *_ = (each for each in outcome.record.events if isinstance(each, Ran))
+    assert refused.code == 1 and "d would keep streaming from it" in refused.output

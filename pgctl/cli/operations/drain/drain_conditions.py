@@ -11,7 +11,7 @@ from dataclasses import replace
 from pgctl.cli.procedures import outcome
 from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.model.overview import agent_advice
-from pgctl.model.overview.pictures import MemberPicture
+from pgctl.model.overview.pictures import MemberPicture, Source
 from pgctl.model.stored import membership, sync
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
@@ -104,6 +104,12 @@ def standbys_that_would_stay(name: str, reading: Reading) -> list[str]:
         for standby in _cascading_standbys(name, reading)
         if standby.streams and agent_advice.programs(cluster, standby.name, reading.answers) == (agent_advice.PATRONI,)
     ]
+
+
+def receivers_without_agent(name: str, reading: Reading) -> list[str]:
+    """Returns the members that stream from this standby, and whose agent gives no sign of life. Nothing would move them."""
+    silent = (standby.name for standby in reading.picture.standbys if standby.source is Source.NONE)
+    return [] if name == reading.last_leader else [standby for standby in silent if _is_receiver(standby, name, reading)]
 
 
 def non_member_receivers(name: str, reading: Reading) -> list[str]:

@@ -139,6 +139,10 @@ class Reserve(DrainStep):
             raise RequestRefused(
                 self._refusal_message(seen), detail=detail, hint="Remove that tag for now, and reload Patroni."
             )
+        if stranded := conditions.receivers_without_agent(self.name, seen.reading):
+            detail = f"{show_list(stranded)} would keep streaming from it, because no agent is seen to run there"
+            hint = f"Start that agent, or stop its server. `{seen.reading.command('status')}` says more."
+            raise RequestRefused(self._refusal_message(seen), detail=detail, hint=hint)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         # `beside` names the drains that the precondition has allowed for. The agent refuses if there is a further one.
