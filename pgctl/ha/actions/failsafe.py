@@ -118,7 +118,10 @@ def report_promise(view: ReadView) -> Plan:
         reason = f"{', '.join(bound_peers)} says so"
     may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
     wake_in = _HANDOVER_CYCLE_DELAY if may_take_over_soon else waiting.SOON
-    return replace(reconcile.standby_routine(view), reason=reason, wake_in=wake_in)
+    # Without a leader lock a new agent writes no configuration, to keep the upstream. This standby has none to lose.
+    needs_conf = view.memory.conf is None and view.host.tags.nostream and view.server.replication_state != "streaming"
+    conf_write = reconcile.write_conf(view, upstreams.standby_conf(view)) if needs_conf and ping is not None else ()
+    return reconcile.extend_plan(reconcile.standby_routine(view), *conf_write, reason=reason, wake_in=wake_in)
 
 
 # --- getting writes back: see `outage.failsafe_service` and `outage.resumption` ----------------------------------
