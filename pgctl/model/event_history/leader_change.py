@@ -137,7 +137,13 @@ def _cause_reported_by_former_leader(event_history: EventHistory, failover: Even
     if stop.rule == AFTER_LEASE:
         return f"{former_leader}'s agent did not renew its lease in the DCS in time"
     reason = stop_reason(stop) or stop.why
+    if stop.noticed and not reason and _has_seen_state_of_server(failover):  # such as a failed start, which says more
+        return None
     return f"the server on {former_leader} was stopped" + (f" because {reason}" if reason else "")
+
+
+def _has_seen_state_of_server(failover: Event) -> bool:
+    return failover.cause.startswith(f"{failover.source}'s server ")
 
 
 def _first_report_on_return(event_history: EventHistory, failover: Event) -> Event | None:
@@ -228,7 +234,7 @@ def _cause_of_failover(event_history: EventHistory, failover: Event) -> str:
     if not reported and seen == guess:
         reported = _cause_found_on_return(event_history, failover)
     # The state of its server is what the former leader has published itself, so its report only says that more exactly.
-    is_independent = seen and not seen.startswith(f"{failover.source}'s server ")
+    is_independent = seen and not _has_seen_state_of_server(failover)
     if reported and is_independent:
         return f"{seen}; by its own account, {reported}"
     return reported or seen or f"{failover.source or 'the former leader'} lost the leader lock"

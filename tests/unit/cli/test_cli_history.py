@@ -29,6 +29,12 @@ def test_commits_are_said_to_be_kept_only_where_that_is_proven(synchronous, lost
     assert leader_change.show_loss(FAILOVER._replace(synchronous=synchronous, lost=lost)) == said
 
 
+def test_a_stop_without_a_reason_does_not_hide_that_the_server_failed_to_start():
+    stop = Event("2030-01-02T00:00:10+00:00", "stop", "a", noticed=True)
+    failover = FAILOVER._replace(cause="a's server failed to start")
+    assert leader_change.cause(EventHistory((stop,)), failover) == failover.cause
+
+
 def test_the_cause_is_what_happened_and_never_the_election():
     stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="lead.20", why="the sentence of the rule")
     assert leader_change.cause(EventHistory(), FAILOVER) == "a lost the leader lock"
