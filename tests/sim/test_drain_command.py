@@ -31,10 +31,15 @@ def test_it_is_refused_if_that_standby_runs_patroni():
     assert (refused.code, refused.dry_run.code) == (1, 1) and "Patroni would keep c streaming from it" in refused.output
 
 
-def test_it_is_refused_if_a_standby_without_its_agent_cascades_from_the_member():
-    plan = busy_plan(Act(30, "pgctl drain MEMBER", "b", 12.0, pause=4.0), first="a", after=0.0)
-    shape = {"members": tuple("abcd"), "tags": (("d", "replicatefrom", "b"),), "lasting": (Act(0.0, "kill agent", "d"),)}
-    outcome = run(2, replace(plan, **shape))
+def drain_beside_dead_agent(name, after, tags):
+    """Drains the member so many seconds after the agent of d was killed, and returns that run."""
+    plan = busy_plan(Act(after, "pgctl drain MEMBER", name, 12.0, pause=4.0), first="a", after=0.0)
+    outcome = run(2, replace(plan, members=tuple("abcd"), tags=tags, lasting=(Act(0.0, "kill agent", "d"),)))
     assert not outcome.violations, shorter(outcome)
-    refused, *_ = (each for each in outcome.record.events if isinstance(each, Ran))
+    return next(each for each in outcome.record.events if isinstance(each, Ran))
+
+
+@pytest.mark.parametrize(("name", "tags"), [("b", (("d", "replicatefrom", "b"),)), ("a", ())])
+def test_it_is_refused_if_a_standby_without_its_agent_streams_from_the_member(name, tags):
+    refused = drain_beside_dead_agent(name, 30, tags)
     assert refused.code == 1 and "d would keep streaming from it" in refused.output

@@ -76,7 +76,7 @@ def _why_cascade_remains(before: Cluster, name: str, reading: Reading) -> str | 
             return f"{standby.name} still streams from {name}"
         if standby.lacks_stream and membership.is_streaming(before.member(standby.name)):
             return f"{standby.name} does not stream from the leader yet"
-    return None
+    return next((f"{standby.name} still streams from {name}" for standby in receivers_without_agent(name, reading)), None)
 
 
 def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
@@ -106,10 +106,13 @@ def standbys_that_would_stay(name: str, reading: Reading) -> list[str]:
     ]
 
 
-def receivers_without_agent(name: str, reading: Reading) -> list[str]:
-    """Returns the members that stream from this standby, and whose agent gives no sign of life. Nothing would move them."""
-    silent = (standby.name for standby in reading.picture.standbys if standby.source is Source.NONE)
-    return [] if name == reading.last_leader else [standby for standby in silent if _is_receiver(standby, name, reading)]
+def receivers_without_agent(name: str, reading: Reading) -> list[MemberPicture]:
+    """Returns the members that this one lists as streaming, and whose agent gives no sign of life. Their tags are unknown.
+
+    Such a host may be lost, or merely out of the command's reach. Its `streams` is true only if neither seems to be so.
+    """
+    silent = (standby for standby in reading.picture.standbys if standby.source is Source.NONE)
+    return [standby for standby in silent if _is_receiver(standby.name, name, reading)]
 
 
 def non_member_receivers(name: str, reading: Reading) -> list[str]:

@@ -139,9 +139,10 @@ class Reserve(DrainStep):
             raise RequestRefused(
                 self._refusal_message(seen), detail=detail, hint="Remove that tag for now, and reload Patroni."
             )
-        if stranded := conditions.receivers_without_agent(self.name, seen.reading):
+        silent_receivers = conditions.receivers_without_agent(self.name, seen.reading)
+        if stranded := [standby.name for standby in silent_receivers if standby.streams]:
             detail = f"{show_list(stranded)} would keep streaming from it, because no agent is seen to run there"
-            hint = f"Start that agent, or stop its server. `{seen.reading.command('status')}` says more."
+            hint = "Start that agent, or stop its server. If its host was just lost, try again after wal_sender_timeout."
             raise RequestRefused(self._refusal_message(seen), detail=detail, hint=hint)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
