@@ -18,6 +18,7 @@ from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import PgctlError
+from pgctl.rest import schema
 
 TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
@@ -162,13 +163,14 @@ def test_a_repetition_does_not_wait_for_a_server_that_maintenance_mode_keeps_sto
         plan.propose(Mock(read_cluster=lambda _: paused), None, "b", TO, only=True, dry_run=False, is_asked=True)
 
 
-def test_a_repetition_begins_no_recovery_if_the_first_one_ends_between_two_questions(monkeypatch):
+@pytest.mark.parametrize(("answer", "said"), [('{"state": "running"}', "has just ended"), ("", "did not say")])
+def test_a_repetition_begins_no_recovery_if_the_first_one_is_seen_no_more(monkeypatch, answer, said):
     recovering = PeerStatus("a", False, report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
     monkeypatch.setattr(plan.survey, "ask_members", lambda *_, **__: Mock(answers=(recovering,), picture=Mock(members={})))
     monkeypatch.setattr(plan, "select_members", lambda *_, **__: ())
     monkeypatch.setattr(plan, "_first_with_backup", lambda *_: (member("a"), None))
-    monkeypatch.setattr(plan.member_operations, "explain", lambda *_: (NO_EXPLANATION,))
-    monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (PeerStatus("a", True, state="running"),))
+    monkeypatch.setattr(plan.member_operations, "explain", lambda *_: (Mock(answered=True),))
+    monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (schema.read_status("a", answer),))
     context = Mock(read_cluster=lambda _: cluster(member("a")))
-    with pytest.raises(PgctlError, match="has just ended"):
+    with pytest.raises(PgctlError, match=said):
         plan.propose(context, None, None, TO, only=False, dry_run=False, is_asked=False)
