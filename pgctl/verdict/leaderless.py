@@ -139,11 +139,11 @@ def _for_maintenance_mode(cluster: Cluster, reading: Reading) -> str | None:
     answer = reading.leader_answer
     has_answered = answer is not None and answer.answered
     silent_members = membership.silent_members(cluster)
-    if silent_members and not cluster.members and not any(each.answered for each in reading.answers):
-        return agent_advice.how_to_start(cluster, " or ".join(silent_members), reading.answers)
     if reading.last_leader in silent_members and not has_answered:
         start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
         return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
+    if silent_members and not cluster.members and not any(each.answered for each in reading.answers):
+        return agent_advice.how_to_start(cluster, " or ".join(silent_members), reading.answers)
     if answer is not None and reading.cannot_read_dcs(answer):
         return f"restore the connection from {answer.name} to the DCS, without which it starts no primary"
     return how_to_start_in_maintenance(reading)
