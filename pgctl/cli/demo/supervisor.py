@@ -6,6 +6,7 @@ It logs to stdout.
 """
 
 import ctypes
+import queue
 import signal
 import subprocess
 import sys
@@ -111,6 +112,19 @@ def _wait_for_end_of_stdin(should_stop: threading.Event) -> None:
     should_stop.set()
 
 
+def stop_at_signals(should_stop: threading.Event) -> None:
+    """Has a thread set the event at a signal. The handler must not, as it may interrupt a wait that has the event's lock."""
+    received = queue.SimpleQueue[int]()  # its `put` is reentrant
+
+    def wait_for_signal() -> None:
+        received.get()
+        should_stop.set()
+
+    threading.Thread(target=wait_for_signal, daemon=True).start()
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(signal_number, lambda number, _: received.put(number))
+
+
 def main(directory: str, *options: str) -> int:
     """Runs the supervisor of a demo. Returns 1 if there is no demo, or it is already running."""
     plan = files.read_plan(directory)
@@ -119,8 +133,7 @@ def main(directory: str, *options: str) -> int:
         print("there is no demo here, or it runs already", flush=True)
         return 1
     should_stop = threading.Event()
-    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(signal_number, lambda *_: should_stop.set())
+    stop_at_signals(should_stop)
     if "--detached" not in options:
         threading.Thread(target=_wait_for_end_of_stdin, args=(should_stop,), daemon=True).start()
     with lock:

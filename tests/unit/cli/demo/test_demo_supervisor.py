@@ -85,3 +85,18 @@ def test_it_gives_up_on_what_dies_at_its_start_and_the_reason_is_found(plan: Pla
     supervisor.run(plan, {"pg1": [sys.executable, "-c", "import absent"]}, threading.Event())
     assert Path(plan.log_file("pg1")).read_text().count("Traceback") == 5
     assert files.last_error(plan) == "pg1: ModuleNotFoundError: No module named 'absent'"
+
+
+SIGNAL_INSIDE_WAIT = """
+import signal, threading
+from pgctl.cli.demo import supervisor
+should_stop = threading.Event()
+supervisor.stop_at_signals(should_stop)
+with should_stop._cond:  # as at the beginning and the end of each wait
+    signal.raise_signal(signal.SIGTERM)
+should_stop.wait()
+"""
+
+
+def test_a_signal_that_interrupts_a_wait_stops_the_supervisor():
+    assert subprocess.run([sys.executable, "-c", SIGNAL_INSIDE_WAIT], timeout=120, check=False).returncode == 0
