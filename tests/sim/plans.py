@@ -66,7 +66,7 @@ RARE = {
         5.0,
         "",
         (
-            Act(5.0, "pause", "a", 40.0),
+            Act(5.0, "pause", "a", 28.0),
             Act(7.0, modes.ISOLATE, LEADER, 30.0),
             Act(20.0, "failover", "b"),
             Act(20.1, "failover", "c"),
