@@ -39,7 +39,14 @@ STATUS = Status(
     current_site="north",
     conn_url="postgres://192.0.2.1:5432/postgres",
     consumers=Consumers(
-        "pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",), claimed=2, ignored={"audit": "pg1"}
+        "pg1",
+        2,
+        awaited=("pg2",),
+        logical=("audit",),
+        physical=("barman",),
+        claimed=2,
+        ignored={"audit": "pg1"},
+        synchronized=("audit",),
     ),
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)
