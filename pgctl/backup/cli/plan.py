@@ -90,17 +90,15 @@ def propose(
             f"{member.name} has these data, but its server is stopped, and stays so in maintenance mode",
             hint=f"Run `pgctl restart {cluster.scope} {member.name}`, and then this command again.",
         )
-    if not explanation.answered or (is_under_way and not status.answered):
+    if not explanation.answered or not status.answered:
         raise PgctlError(f"{member.name} did not say what it is doing", hint="`pgctl list` shows the members.")
-    if is_under_way and not is_resumed:
+    if recovery_plan is None and not is_resumed:  # it had these data a moment ago
         raise RequestRefused(
             f"the recovery of {member.name} to this target has just ended, so nothing was changed",
             hint=f"`pgctl history {cluster.scope}` shows its result.",
         )
     if is_resumed:
         recovery_plan = None
-    elif recovery_plan is None:  # it had these data a moment ago
-        recovery_plan = make(context, cluster, member, to)
     event = follow.last_recovery_event(explanation)
     backup_size = recovery_plan.backup.size if recovery_plan else 0
     recovery = Recovery(cluster, member, to, only, is_resumed, event.at if event else "", backup_size)

@@ -164,13 +164,14 @@ def test_a_repetition_does_not_wait_for_a_server_that_maintenance_mode_keeps_sto
 
 
 @pytest.mark.parametrize(("answer", "said"), [('{"state": "running"}', "has just ended"), ("", "did not say")])
-def test_a_repetition_begins_no_recovery_if_the_first_one_is_seen_no_more(monkeypatch, answer, said):
+@pytest.mark.parametrize("names", ["a", "ab"])
+def test_a_repetition_begins_no_recovery_if_the_first_one_is_seen_no_more(monkeypatch, answer, said, names):
     recovering = PeerStatus("a", False, report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
     monkeypatch.setattr(plan.survey, "ask_members", lambda *_, **__: Mock(answers=(recovering,), picture=Mock(members={})))
     monkeypatch.setattr(plan, "select_members", lambda *_, **__: ())
     monkeypatch.setattr(plan, "_first_with_backup", lambda *_: (member("a"), None))
     monkeypatch.setattr(plan.member_operations, "explain", lambda *_: (Mock(answered=True),))
     monkeypatch.setattr(plan.member_operations, "ask_status", lambda *_: (schema.read_status("a", answer),))
-    context = Mock(read_cluster=lambda _: cluster(member("a")))
+    context = Mock(read_cluster=lambda _: cluster(*map(member, names)))
     with pytest.raises(PgctlError, match=said):
         plan.propose(context, None, None, TO, only=False, dry_run=False, is_asked=False)
