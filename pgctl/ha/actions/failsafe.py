@@ -15,7 +15,8 @@ from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.lease import failsafe
 from pgctl.ha.outage import failsafe_handover, failsafe_service, resumption
 from pgctl.ha.remembered.retries import Retries
-from pgctl.ha.replication import foreign_timeline, own_data, upstreams
+from pgctl.ha.replication import own_data, upstreams
+from pgctl.ha.replication.foreign_timeline import ForeignTimeline
 from pgctl.ha.slots import logical_slots, slot_changes
 from pgctl.ha.types.effects import (
     AskMembers,
@@ -119,7 +120,7 @@ def report_promise(view: ReadView) -> Plan:
     may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
     wake_in = _HANDOVER_CYCLE_DELAY if may_take_over_soon else waiting.SOON
     # Without a leader lock a new agent writes no configuration, to keep the upstream. This standby has none to lose.
-    follows_archive = view.host.tags.nostream and foreign_timeline.evidence(view) is None  # which forces that tag
+    follows_archive = view.recall(ForeignTimeline).own_tags.nostream
     needs_conf = view.memory.conf is None and follows_archive and view.server.replication_state != "streaming"
     conf_write = reconcile.write_conf(view, upstreams.standby_conf(view)) if needs_conf and ping is not None else ()
     return reconcile.extend_plan(reconcile.standby_routine(view), *conf_write, reason=reason, wake_in=wake_in)

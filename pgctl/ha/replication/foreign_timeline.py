@@ -30,7 +30,7 @@ from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import data_assessment, ways_out
-from pgctl.model.members.member import Role
+from pgctl.model.members.member import Role, Tags
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal import lsns, timelines
@@ -47,13 +47,13 @@ class ForeignTimeline(NamedTuple):
     timeline: int | None = None
     opened_here: int | None = None
     """The last timeline on which the agent has seen its server as a primary. No archive has led the server onto that one."""
-    has_tag_nofailover: bool = False
-    """The member has that tag by its file or by a drain, and not just for its timeline."""
+    own_tags: Tags = Tags()
+    """The member has these tags by its file or by a drain, without those that a foreign timeline forces."""
 
 
 def observe(view: View) -> ForeignTimeline:
     """Remembers the local timeline if no leader has opened it. A standby that streams from a leader forgets it."""
-    last = view.recall(ForeignTimeline)._replace(has_tag_nofailover=view.host.tags.nofailover)
+    last = view.recall(ForeignTimeline)._replace(own_tags=view.host.tags)
     if not was_read(view) or view.server.timeline is None:
         return last
     can_be_judged = view.server.phase is Phase.STANDBY and not _timelines_come_from_remote(view)
@@ -74,7 +74,7 @@ def ineligible_if_foreign(view: View) -> View:
 def way_out(view: ReadView) -> str:
     """Returns how an operator makes this member the primary despite its foreign timeline, and what that costs."""
     steps = f"run `{ways_out.command(view.scope, 'failover', '--candidate', view.me)}`"
-    if view.recall(ForeignTimeline).has_tag_nofailover:
+    if view.recall(ForeignTimeline).own_tags.nofailover:
         steps = f"{ways_out.allow_promotion(view.cluster, view.me)}, and then {steps}"
     cost = "That loses all commits since its timeline left the cluster's"
     return f"if the cluster is to continue with the data of {view.me}, {steps}. {cost}"
