@@ -40,6 +40,7 @@ def drain_beside_dead_agent(name, after, tags):
 
 
 @pytest.mark.parametrize(("name", "tags"), [("b", (("d", "replicatefrom", "b"),)), ("a", ())])
-def test_it_is_refused_if_a_standby_without_its_agent_streams_from_the_member(name, tags):
-    refused = drain_beside_dead_agent(name, 30, tags)
-    assert refused.code == 1 and "d would keep streaming from it" in refused.output
+@pytest.mark.parametrize("after", [1, 30], ids=["while its key lasts", "without its key"])
+def test_it_is_refused_if_a_standby_without_its_agent_streams_from_the_member(name, tags, after):
+    refused = drain_beside_dead_agent(name, after, tags)
+    assert refused.code == 1 and "d may keep streaming from it" in refused.output

@@ -76,7 +76,8 @@ def _why_cascade_remains(before: Cluster, name: str, reading: Reading) -> str | 
             return f"{standby.name} still streams from {name}"
         if standby.lacks_stream and membership.is_streaming(before.member(standby.name)):
             return f"{standby.name} does not stream from the leader yet"
-    return next((f"{standby.name} still streams from {name}" for standby in receivers_without_agent(name, reading)), None)
+    stranded = [standby.name for standby in receivers_without_agent(name, reading)]
+    return f"{name} still sends WAL to {stranded[0]}, whose agent does not answer" if stranded else None
 
 
 def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
@@ -107,11 +108,12 @@ def standbys_that_would_stay(name: str, reading: Reading) -> list[str]:
 
 
 def receivers_without_agent(name: str, reading: Reading) -> list[MemberPicture]:
-    """Returns the members that this one lists as streaming, and whose agent gives no sign of life. Their tags are unknown.
+    """Returns the members that this one lists as streaming, and whose agent is not seen to run. Their tags may be unknown.
 
     Such a host may be lost, or merely out of the command's reach. Its `streams` is true only if neither seems to be so.
     """
-    silent = (standby for standby in reading.picture.standbys if standby.source is Source.NONE)
+    unserved = {answer.name for answer in reading.answers if answer.unserved}
+    silent = (standby for standby in reading.picture.standbys if standby.source is Source.NONE or standby.name in unserved)
     return [standby for standby in silent if _is_receiver(standby.name, name, reading)]
 
 
