@@ -13,7 +13,8 @@ counts as running for a TTL after it was last seen. But once its host refuses co
 an operator may overrule. If the fence was disarmed by a pause and nothing is seen, that is mere doubt, and ends at the
 deadline that all doubts share (`vacancy.doubt_left`).
 
-The premises, which `docs/reference/data-safety.md` names for operators, and `tests/mutants/failsafe.pml` assumes:
+`docs/reference/data-safety.md` names the premises for operators. The model, `tests/mutants/failsafe.pml`, assumes those that
+it needs: it has neither votes nor an operator who overrules.
 
 * A primary without a fence has stopped by that deadline, or its server answers this member. The wait is only a TTL
   after its last answer if the fence has died, or if this agent has started after the predecessor's key expired.
