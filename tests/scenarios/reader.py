@@ -4,7 +4,7 @@
 host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tags; a watchdog is required and unusable
 cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001|none
         timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
-        [recorded [by-hand]]                     the event history has that promotion, as a failover
+        [recorded [by-hand]]                     the event history has that promotion, as a failover from a
         [nohistory]                              there is no `/history`
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no DCS, but what it held last
@@ -354,7 +354,7 @@ def cluster(draft: Draft, words: Words) -> None:
     standbys = words.value("sync")
     if words.flag("recorded"):
         at = "2026-01-01T00:00:00+00:00"
-        failover = Event(at, EventKind.FAILOVER, promoted, target=promoted, timeline=timeline, noticed=words.flag("by-hand"))
+        failover = Event(at, EventKind.FAILOVER, promoted, "a", promoted, timeline, noticed=words.flag("by-hand"))
         draft.cluster = draft.cluster._replace(event_history=EventHistory((failover,)))
     draft.cluster = draft.cluster._replace(
         settings=settings,

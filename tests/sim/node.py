@@ -88,6 +88,7 @@ class Node:
         world.nodes[name] = self
         self.host_up = True
         self.clock = HostClock(lambda: world.now, world.clock.wall)
+        self.server.wall = lambda: self.clock.wall()
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
         self.slow_checkpoints = self.suspects = False

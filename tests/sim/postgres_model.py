@@ -17,6 +17,7 @@ server ends hears nothing: its commit is written, and was never acknowledged.
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 
 from pgctl.model.server.server_config import ServerConfig, SlotPlan, Upstream
 from pgctl.model.server.server_state import (
@@ -90,6 +91,9 @@ class Server:
     """Hears of other synchronous_standby_names in force."""
     exited: Callable[[], None] = lambda: None
     """Hears that its postmaster has exited."""
+    wall: Callable[[], float] = lambda: 0.0
+    """Reads its host's wall clock."""
+    start_time: str = ""
     identifier: str | None = None
     wal: list[int] = field(default_factory=list)
     timeline: int = 1
@@ -382,7 +386,7 @@ class Server:
         from_archive = "in archive recovery" if standby and self.follows_archive else None
         return ServerState(
             self.phase,
-            postmaster=Postmaster(1, self.born, f"start {self.born}") if self.running else None,
+            postmaster=Postmaster(1, self.born, self.start_time) if self.running else None,
             version=self.version + self.changes.running,
             pending_restart=self.changes.pending(standby=standby) if up else (),
             failed_start=self.changes.failure(),
@@ -442,6 +446,7 @@ class Server:
         self.torn_at, self.busy = None, False
         self.starts += 1
         self.born += 1
+        self.start_time = datetime.fromtimestamp(self.wall() + self.born / 1e6, UTC).isoformat(" ")  # no two are equal
         self.checkpointing = False
         self.reload()
 

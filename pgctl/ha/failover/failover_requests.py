@@ -9,8 +9,10 @@ from typing import NamedTuple
 from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.event_history.events import EventKind
+from pgctl.model.event_history import leader_change
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.server.server_state import RUNNING, Phase
+from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -48,8 +50,8 @@ class RunAsPrimary(NamedTuple):
     successor: str | None = None
     """An operator has asked this member to take over from it."""
     timeline_when_leader: int | None = None
-    """The highest timeline that was known when it last had the leader lock. It is None if it has not had that in this run,
-    as when an operator has started it beside another leader."""
+    """The highest timeline that was known when it last had the leader lock. It is None if this agent has not had that in
+    this run, as when an operator has started the server beside another leader."""
     postmaster_pid: int | None = None
 
 
@@ -111,13 +113,26 @@ def is_replaced_on_request(view: View) -> bool:
     """
     if not was_read(view) or not view.another_leads:
         return False
-    run = view.recall(RunAsPrimary)
-    if view.cluster.leader_name == run.successor:
+    if view.cluster.leader_name == view.recall(RunAsPrimary).successor:
         return True
-    if (last_timeline := run.timeline_when_leader) is None:
-        return False
     changes = (event for event in view.cluster.event_history.events if event.what in _PROMOTIONS_OF_ANOTHER_MEMBER)
-    return any((event.timeline or 0) > last_timeline and not (event.noticed or event.failed) for event in changes)
+    return any(_has_replaced_this_run(view, event) for event in changes if not (event.noticed or event.failed))
+
+
+def _has_replaced_this_run(view: ReadView, promotion: Event) -> bool:
+    """Returns whether the server here has run as the leader's primary before that promotion, and has not stopped since.
+
+    A new agent does not remember that, and has to compare two hosts' clocks. If its own is behind, it may stop a server that
+    an operator has started just after the promotion.
+    """
+    timeline = promotion.timeline or 0
+    if (last_timeline := view.recall(RunAsPrimary).timeline_when_leader) is not None:
+        return timeline > last_timeline
+    postmaster = view.server.postmaster
+    started, _ = json_values.timestamp(postmaster.start_time if postmaster else None)
+    if started is None or view.server.timeline is None or promotion.source != view.me:
+        return False
+    return timeline > view.server.timeline and started < leader_change.time_of(promotion)
 
 
 def is_handing_over(view: View) -> bool:

@@ -11,9 +11,9 @@ from tests.scenarios import reader
 FAILED_OVER = "cluster pause timeline 4 promoted b recorded"
 
 
-def cycle(previous, cluster, leader, pid=7, **server):
-    view = reader.read(["host a", cluster, f"leader {leader}", "server primary timeline 3"])
-    view = replace(view, server=replace(view.server, postmaster=Postmaster(pid, 1.0), **server))
+def cycle(previous, cluster, leader, pid=7, start_time=None, host="a", **server):
+    view = reader.read([f"host {host}", cluster, f"leader {leader}", "server primary timeline 3"])
+    view = replace(view, server=replace(view.server, postmaster=Postmaster(pid, 1.0, start_time), **server))
     view = replace(view, memory=previous.memory) if previous else view
     return replace(view, memory=view.memory.put(failover_requests.observe_run(view)))
 
@@ -31,3 +31,22 @@ def cycle(previous, cluster, leader, pid=7, **server):
 def test_only_a_failover_since_this_run_had_the_lock_replaces_it(when_leader, since, is_replaced):
     leading = cycle(None, when_leader, "a leased")
     assert failover_requests.is_replaced_on_request(cycle(leading, FAILED_OVER, "b", **since)) is is_replaced
+
+
+BEFORE = "2026-01-01 00:59:59.000000+01:00"
+AFTER = "2025-12-31 19:00:01.000000-05:00"
+
+
+@pytest.mark.parametrize(
+    ("server", "is_replaced"),
+    [
+        ({"start_time": BEFORE}, True),
+        ({"start_time": AFTER}, False),
+        ({"start_time": None}, False),
+        ({"start_time": BEFORE, "host": "c"}, False),
+        ({"start_time": BEFORE, "timeline": 5}, False),
+    ],
+    ids=["has kept running", "started again by hand", "not queried", "was not the leader", "promoted since"],
+)
+def test_a_new_agent_goes_by_the_start_of_its_server(server, is_replaced):
+    assert failover_requests.is_replaced_on_request(cycle(None, FAILED_OVER, "b", **server)) is is_replaced
