@@ -142,7 +142,10 @@ class Reserve(DrainStep):
         silent_receivers = conditions.receivers_without_agent(self.name, seen.reading)
         if stranded := [standby.name for standby in silent_receivers if standby.streams]:
             detail = f"{show_list(stranded)} may keep streaming from it, because no agent is seen to run there"
-            hint = "Start that agent, or stop its server. If its host was just lost, try again after wal_sender_timeout."
+            hint = (
+                "Start that agent, open its port to this host, or stop its server. "
+                "If its host was just lost, try again after wal_sender_timeout."
+            )
             raise RequestRefused(self._refusal_message(seen), detail=detail, hint=hint)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
