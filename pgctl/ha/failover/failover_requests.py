@@ -10,7 +10,7 @@ from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.event_history import leader_change
-from pgctl.model.event_history.events import Event, EventKind
+from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
@@ -130,9 +130,12 @@ def _has_replaced_this_run(view: ReadView, promotion: Event) -> bool:
         return timeline > last_timeline
     postmaster = view.server.postmaster
     started, _ = json_values.timestamp(postmaster.start_time if postmaster else None)
-    if started is None or view.server.timeline is None or promotion.source != view.me:
+    may_be_from_here = promotion.source in ("", view.me)  # the successor's agent may never have seen the former leader
+    if started is None or view.server.timeline is None or not may_be_from_here:
         return False
-    return timeline > view.server.timeline and started < leader_change.time_of(promotion)
+    later = (event for event in view.cluster.event_history.events if event.at > promotion.at)
+    has_led_again = any(event.what in LEADER_CHANGES and event.target == view.me for event in later)
+    return timeline > view.server.timeline and started < leader_change.time_of(promotion) and not has_led_again
 
 
 def is_handing_over(view: View) -> bool:
