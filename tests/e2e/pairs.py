@@ -60,6 +60,11 @@ def succeeds(cluster: Cluster, *words: str) -> str:
     return done.stdout
 
 
+def changes_once(cluster: Cluster, *words: str) -> None:
+    """Runs the command twice, as a playbook does. Only the first run changes anything."""
+    assert [json.loads(succeeds(cluster, *words, "-f", "json"))["changed"] for _ in range(2)] == [True, False], words
+
+
 def rows(cluster: Cluster) -> set[str]:
     return {what for (what,) in cluster.query(cluster.names[0], "SELECT what FROM told")}
 

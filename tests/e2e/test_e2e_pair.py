@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import STEADY, Cluster
-from tests.e2e.pairs import await_ready, paired, rows, succeeds, tell, verdict
+from tests.e2e.pairs import await_ready, changes_once, paired, rows, succeeds, tell, verdict
 from tests.e2e.webhook import SECRET, Webhook
 
 pytestmark = pytest.mark.e2e
@@ -87,10 +87,10 @@ def test_a_mistaken_promotion_is_withdrawn(pair: tuple[Cluster, Cluster]) -> Non
     main.kill_agent("pg1")  # its server continues, as behind a broken link
     await_finding(standby, "pair-link")
     assert "pg1 still accepts writes" in standby.pgctl("promote-cluster", "--yes").stderr
-    succeeds(standby, "promote-cluster", "--force")
+    changes_once(standby, "promote-cluster", "--force")
     tell(standby, "by mistake")
     tell(main, "production")
-    succeeds(standby, "demote-cluster", "--yes")
+    changes_once(standby, "demote-cluster", "--yes")
     assert not standby.writable("dr1")
     started = main.query("pg1", "SELECT pg_postmaster_start_time()")
     main.start_agent("pg1")
@@ -125,7 +125,7 @@ def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster,
         standby, "edit-config", "--force", "-s", f"notify.heartbeat=http://127.0.0.1:{main.plan.nodes[0].rest_port}/health"
     )
     main.wait("the setting has arrived", lambda: "heartbeat" in main.raw_get("config"))
-    succeeds(standby, "unpair", "--yes")
+    changes_once(standby, "unpair", "--yes")
     left = [json.loads(each.raw_get("config")).keys() & {"pair", "notify", "standby_cluster"} for each in (standby, main)]
     assert left == [{"notify"}, {"standby_cluster"}]
 

@@ -1,5 +1,6 @@
 """A cluster gets another major version in place, while a client writes and programs and servers are killed."""
 
+import json
 import re
 import subprocess
 from collections.abc import Iterator
@@ -68,8 +69,10 @@ def test_a_cluster_is_upgraded_in_place_and_nothing_is_lost(each_store: str, rea
     leader = ready.wait_leader()
     with Writer(ready) as writer:
         remove_column_marks(ready)
-        done = ready.pgctl("upgrade", "--to", str(to), "--in-place", "--force", timeout=300)
-        assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(40)
+        for is_first in (True, False):
+            done = ready.pgctl("upgrade", "--to", str(to), "--in-place", "--force", "-f", "json", timeout=300)
+            assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(40)
+            assert json.loads(done.stdout)["changed"] is is_first
         writer.wait_more(5)
     note("upgrade in place", writer)
     assert writer.lost() == ()
