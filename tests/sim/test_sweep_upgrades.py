@@ -72,6 +72,7 @@ def test_the_primary_starts_again_if_the_dcs_fills_up_after_its_stop(protocol, m
             "live-upgrade/major-async/power-cut/b", "StartJob change over by upgrade.65", id="a closed server has not served"
         ),
         pytest.param("live-upgrade/major-async/hung-directory", "WriteHistory", id="an old probe adds no downtime"),
+        pytest.param("upgrade-in-place/major/hung-directory", "WriteConf '' ", id="nor a wait for standbys"),
         pytest.param("live-upgrade/major/emptied-dcs", "HoldLease", id="a clone is used without the plan"),
         pytest.param("live-upgrade/major/power-cut/c", "ReleaseLease", id="a subscriber's timeline is not listed"),
         pytest.param("live-upgrade/major-async/lost-answer", "WriteHistory", id="a late event keeps its downtime"),

@@ -560,11 +560,10 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
 
     A change of leader, and an event that was overdue, are recorded already. They are replaced in the recent events.
     """
-    seen_at = downtime.server_seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
     was_overdue = held.is_overdue
-    if commits_wait:
-        held = held._replace(waited_until=seen_at)
+    if commits_wait:  # if the probe hangs, the view has an earlier state, and the standbys may have connected since
+        held = held._replace(waited_until=max(held.waited_until, Instant(view.server.read_at or view.now)))
     keeps_measuring = commits_wait and view.running is None  # a new job ends the measurement
     has_just_become_overdue = held.is_overdue and not was_overdue
     events = events._replace(held=held if keeps_measuring else None)
