@@ -10,7 +10,7 @@ from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.event_history import leader_change
-from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
@@ -122,8 +122,9 @@ def is_replaced_on_request(view: View) -> bool:
 def _has_replaced_this_run(view: ReadView, promotion: Event) -> bool:
     """Returns whether the server here has run as the leader's primary before that promotion, and has not stopped since.
 
-    A new agent does not remember that, and has to compare two hosts' clocks. If its own is behind, it may stop a server that
-    an operator has started just after the promotion.
+    A new agent does not remember that, and has to compare two hosts' clocks. So it may err if the server was started, or has
+    acquired the lock, within their difference of the promotion. If the event names no former leader, it also stops a server
+    that an operator has started before.
     """
     timeline = promotion.timeline or 0
     if (last_timeline := view.recall(RunAsPrimary).timeline_when_leader) is not None:
@@ -134,7 +135,7 @@ def _has_replaced_this_run(view: ReadView, promotion: Event) -> bool:
     if started is None or view.server.timeline is None or not may_be_from_here:
         return False
     later = (event for event in view.cluster.event_history.events if event.at > promotion.at)
-    has_led_again = any(event.what in LEADER_CHANGES and event.target == view.me for event in later)
+    has_led_again = any(event.what == EventKind.LEAD and event.target == view.me for event in later)
     return timeline > view.server.timeline and started < leader_change.time_of(promotion) and not has_led_again
 
 

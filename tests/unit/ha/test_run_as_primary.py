@@ -54,14 +54,14 @@ def test_a_new_agent_goes_by_the_start_of_its_server(server, is_replaced):
 
 
 @pytest.mark.parametrize(
-    ("source", "later_leaders", "is_replaced"),
-    [("", "", True), ("a", "cb", True), ("a", "ab", False)],
-    ids=["the successor has not seen it lead", "others have led since", "it has led again"],
+    ("source", "kind", "later_leaders", "is_replaced"),
+    [("", "lead", "", True), ("a", "lead", "cb", True), ("a", "lead", "ab", False), ("a", "switchover", "a", True)],
+    ids=["the successor has not seen it lead", "others have led since", "it has led again", "its clock was ahead"],
 )
-def test_a_new_agent_reads_in_the_history_whether_it_has_led_since(source, later_leaders, is_replaced):
+def test_a_new_agent_reads_in_the_history_whether_it_has_led_since(source, kind, later_leaders, is_replaced):
     view = cycle(None, FAILED_OVER, "b", start_time=BEFORE)
     (failover,) = view.cluster.event_history.events
-    later = (Event("2026-01-02T00:00:00+00:00", EventKind.LEAD, name, target=name) for name in later_leaders)
+    later = (Event("2026-01-02T00:00:00+00:00", EventKind(kind), name, target=name) for name in later_leaders)
     history = EventHistory((failover._replace(source=source), *later))
     view = replace(view, cluster=view.cluster._replace(event_history=history))
     assert failover_requests.is_replaced_on_request(view) is is_replaced
