@@ -117,7 +117,8 @@ def observe(view: View) -> Outage:
             last_accepted_at=min(last_good_probe_at, outage.last_accepted_at or last_good_probe_at), was_failing_probes=True
         )
     if server.phase is Phase.PRIMARY and not server.problem and not server.is_read_only_subscriber:
-        return Outage(last_accepted_at=view.now, was_serving=True)
+        # If the probe hangs, the view has an earlier state of the server, which may have failed since.
+        return Outage(last_accepted_at=Instant(min(view.now, server.read_at or view.now)), was_serving=True)
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
     if may_accept_writes:
         return Outage(last_accepted_at=outage.last_accepted_at)

@@ -112,3 +112,10 @@ def test_a_commit_may_have_been_acknowledged_only_when_a_lost_standby_was_replac
     loss = loss._replace(sync_changed_at=view.now - sync_changed_ago)
     commits = Commits(view.wall - 30, acknowledged=view.wall - 30)
     assert view.now - leader_loss._no_writes_since(view, loss, commits) == silent_for
+
+
+@pytest.mark.parametrize(("probed_after", "accepted_after"), [(-19, -19), (2, 0)], ids=["the probe hangs", "it was slow"])
+def test_an_old_probe_does_not_show_that_writes_are_accepted_now(probed_after, accepted_after):
+    view = reader.read(["host a", "leader a", "server primary"])
+    view = replace(view, server=replace(view.server, read_at=view.now + probed_after))
+    assert downtime.observe(view).last_accepted_at == view.now + accepted_after
