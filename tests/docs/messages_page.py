@@ -139,7 +139,8 @@ The words may change between releases, so programs should use the fields `what` 
 `pgctl history --events` and the status page show about the last 200 events. In JSON,
 an event has the time `at`, its kind `what`, and the `member` that reports it. Where they apply and are known, it also
 has `from`, `to`, `timeline`, `by` (who requested it), `why`, `failed`, `lost_bytes`, `lost_transactions`, and the write
-downtime `refused_s`, which may be a range. Repetitions fold into one event, with their number `times` and the first one's time `since`.
+downtime `refused_s`, which may be a range. Repetitions fold into one event, with their number `times` and the
+first one's time `since`.
 
 | kind | example |
 |---|---|"""
